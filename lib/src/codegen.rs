@@ -1,8 +1,6 @@
 //! What generated code calls. It changes together with the macro, so nothing here is part of the public API.
 
 mod bounds;
-#[cfg(feature = "testing")]
-pub(crate) mod decoder;
 mod in_place;
 mod input;
 pub(crate) mod mock;
@@ -19,7 +17,7 @@ pub use schemars;
 pub use serde;
 pub use traitwire_schema::{
     Code, Compat, ErrorDescriptor, GrpcOptions, Idempotency, MethodDescriptor, Parameters, Resume, SchemaOf,
-    ServiceDescriptor, ServiceExtensions, StreamDescriptor, assert_distinct_names, join_services, key_kind, schema_of,
+    ServiceDescriptor, StreamDescriptor, ToolOffer, assert_distinct_names, join_services, key_kind, schema_of,
 };
 
 pub use crate::dispatch::{to_wire, unknown_method};
@@ -32,8 +30,8 @@ pub use crate::json::text;
 pub use crate::json::verbatim::Verbatim;
 pub use crate::layer::wrapped::WrappedLayers;
 pub use bounds::{
-    BoxFuture, Described, DescribedParameter, DescribedState, FromFailedCall, Method, answer, answer_typed,
-    arguments_schema, ask, ask_typed, error_response, error_schema, reply_schema, state_schema, unanswered,
+    BoxFuture, Described, DescribedParameter, DescribedState, FromFailedCall, Method, answer, answer_typed, ask,
+    ask_typed, error_descriptor, error_response, method_descriptor, state_schema, unanswered,
 };
 pub use in_place::{InPlace, Text, Unwritten, check, check_logged, query, query_typed, received, run, run_typed};
 pub use input::{

@@ -2,7 +2,6 @@
 
 pub(crate) mod decode;
 pub(crate) mod encode;
-pub(crate) mod slot;
 pub(crate) mod verbatim;
 
 use crate::error::{RpcError, RpcResult};

@@ -216,7 +216,7 @@ pub use traitwire_schema as schema;
 #[cfg(feature = "documents")]
 pub use traitwire_schema::DocumentInfo;
 pub use traitwire_schema::{
-    Compat, Idempotency, MethodDescriptor, Parameters, Resume, ServiceDescriptor, ServiceExtensions, StreamDescriptor,
+    Compat, Idempotency, MethodDescriptor, Parameters, Resume, ServiceDescriptor, StreamDescriptor, ToolOffer,
     schema_of,
 };
 #[cfg(feature = "grpc")]

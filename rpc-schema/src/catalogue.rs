@@ -54,11 +54,8 @@ use crate::{MethodDescriptor, SchemaError, ServiceDescriptor};
 /// All services of a program and the schema of every message.
 ///
 /// ```
-/// # use traitwire_schema::{Compat, ServiceDescriptor};
-/// # static GREETER_SERVICE: ServiceDescriptor = ServiceDescriptor {
-/// #     name: "Greeter", prefix: "", docs: "", compat: Compat::Backward, is_internal: false,
-/// #     is_replicated: false, methods: &[], reserved: &[], fingerprint: 0, file: "", line: 1,
-/// # };
+/// # use traitwire_schema::ServiceDescriptor;
+/// # static GREETER_SERVICE: ServiceDescriptor = ServiceDescriptor::new("Greeter");
 /// // The attribute `#[traitwire::service]` on a trait `Greeter` writes `GREETER_SERVICE`.
 /// let catalogue = traitwire_schema::Catalogue::new(&[&GREETER_SERVICE])?;
 /// assert_eq!(catalogue.openapi()["info"]["title"], "Greeter");
@@ -74,8 +71,6 @@ pub struct Catalogue {
     given_services: Vec<&'static ServiceDescriptor>,
     /// Empty only while a [deferred](Catalogue::deferred) catalogue has not needed them.
     contents: OnceLock<Contents>,
-    /// The wire names of the methods whose callers send a stream.
-    client_streams: Vec<&'static str>,
     /// The tools that documents show. The contract has all.
     pub(crate) offered_tools: Vec<tools::MarkedTool>,
     pub(crate) info: DocumentInfo,
@@ -152,14 +147,12 @@ impl Catalogue {
         // Readers look for the services that people call. The sort is stable.
         let mut services = services.to_vec();
         services.sort_by_key(|service| service.is_internal);
-        let client_streams = services.iter().flat_map(|service| service.extensions().client_streams());
-        let client_streams = client_streams.copied().collect();
         // The methods with the option `tool`.
         let offered_tools = tools::marked(&services);
         tools::check(&offered_tools, &services)?;
         let contents = OnceLock::new();
         let info = DocumentInfo::default();
-        Ok(Self { services, given_services, contents, client_streams, offered_tools, info, is_public: false })
+        Ok(Self { services, given_services, contents, offered_tools, info, is_public: false })
     }
 
     fn contents(&self) -> &Contents {
@@ -179,11 +172,6 @@ impl Catalogue {
     /// The service and the method with the wire name or alias `name`.
     pub fn method(&self, name: &str) -> Option<(&'static ServiceDescriptor, &'static MethodDescriptor)> {
         self.services.iter().find_map(|service| Some((*service, service.method(name)?)))
-    }
-
-    /// Whether the callers of `method` send a stream. Its arguments describe one item then.
-    pub fn takes_stream(&self, method: &MethodDescriptor) -> bool {
-        self.client_streams.contains(&method.name)
     }
 
     /// The messages of `method`.

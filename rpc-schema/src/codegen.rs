@@ -1,5 +1,5 @@
-//! The code generator, an ordinary library over token streams. [`parse()`] turns an annotated trait into a [`model`],
-//! and [`expand()`] turns the model into the server, the client stub, the descriptor and the mock. The attribute macro
+//! The code generator, an ordinary library over token streams. [`expand()`] parses an annotated trait into a model,
+//! and turns the model into the server, the client stub, the descriptor and the mock. The attribute macro
 //! and the service index of build scripts ([`index`]) are thin wrappers around it.
 //!
 //! All errors are collected, and each is reported on its own tokens. The trait is always emitted, together with as much
@@ -13,7 +13,7 @@ mod expand;
 mod fingerprint;
 pub mod index;
 mod key;
-pub mod model;
+mod model;
 mod names;
 mod parse;
 mod paths;
@@ -37,11 +37,11 @@ pub use service_error::derive_service_error;
 pub fn expand(attribute: TokenStream, item: TokenStream) -> TokenStream {
     let mut diagnostics = Diagnostics::default();
     let mut parsed = parse::parse(attribute, item, &mut diagnostics);
-    if let Parsed::Service(service, extensions) = &mut parsed {
-        rustdoc::annotate(service, extensions);
+    if let Parsed::Service(service) = &mut parsed {
+        rustdoc::annotate(service);
     }
     let items = match &parsed {
-        Parsed::Service(service, extensions) => expand::service(service, extensions),
+        Parsed::Service(service) => expand::service(service),
         // A trait whose errors allow no model, and an `impl` of a service, only get `#[async_trait]`.
         Parsed::TraitOnly(item, runtime) => expand::with_async_trait(item, runtime),
         Parsed::Implementation(item, runtime) => expand::with_async_trait(item, runtime),
@@ -51,31 +51,20 @@ pub fn expand(attribute: TokenStream, item: TokenStream) -> TokenStream {
     };
     let errors = diagnostics.into_compile_errors();
     let expansion = quote! { #items #errors };
-    if let Parsed::Service(service, _) = &parsed {
+    if let Parsed::Service(service) = &parsed {
         print::print_if_asked(&service.names.service, &expansion);
     }
     expansion
 }
 
-/// Parses an annotated trait without expanding it.
-///
-/// # Errors
-/// Fails if the item is not a trait, has a `#[cfg]`, or has any error that the macro would report.
-pub fn parse(attribute: TokenStream, item: TokenStream) -> syn::Result<model::Service> {
-    parse_with_extensions(attribute, item).map(|(service, _)| service)
-}
-
-/// Parses an annotated trait into its public model, and the options that this has no fields for. Fails if the item is
-/// not a trait, has a `#[cfg]`, or has any error that the macro would report.
-fn parse_with_extensions(
-    attribute: TokenStream,
-    item: TokenStream,
-) -> syn::Result<(model::Service, model::Extensions)> {
+/// Parses an annotated trait without expanding it. Fails if the item is not a trait, has a `#[cfg]`, or has any error
+/// that the macro would report.
+fn parse(attribute: TokenStream, item: TokenStream) -> syn::Result<model::Service> {
     let mut diagnostics = Diagnostics::default();
     let parsed = parse::parse(attribute, item, &mut diagnostics);
     diagnostics.into_result()?;
     match parsed {
-        Parsed::Service(service, extensions) => Ok((*service, *extensions)),
+        Parsed::Service(service) => Ok(*service),
         Parsed::Conditional(item) => Err(syn::Error::new_spanned(item, "only the compiler can evaluate this `#[cfg]`")),
         Parsed::Malformed(_, error) => Err(error),
         Parsed::Implementation(item, _) => Err(syn::Error::new_spanned(item.self_ty, "this is not a trait")),

@@ -1,13 +1,18 @@
 //! Descriptors: what a service is, as static data. The attribute macro generates them, and everything else reads them.
 //!
-//! Applications can build descriptors with struct literals, so these types cannot get more fields. Further properties
-//! of a service, such as its versions, are in [`ServiceExtensions`](crate::ServiceExtensions).
+//! Descriptors get more fields over time. To write one by hand, start from its constructor:
+//! `MethodDescriptor { urgent: true, ..MethodDescriptor::new("ping") }`.
+
+use std::time::Duration;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{Code, doc_comment};
+
+/// How long a service without the option `keep_keys` keeps idempotency keys.
+const KEEP_KEYS_DEFAULT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A function that returns the schema of a type, such as [`schema_of::<T>`](schema_of).
 pub type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
@@ -44,6 +49,42 @@ pub struct ServiceDescriptor {
     pub file: &'static str,
     /// The line of the trait in that file, counted from 1.
     pub line: u32,
+    /// The newest version of a replicated service whose rules this binary has: the option `version`, or 1.
+    pub version: u32,
+    /// The oldest version whose rules this binary still has: the option `oldest`, or 1.
+    pub oldest: u32,
+    /// The first version in which a command that returns `Err` changes nothing: the option `atomic_since`, or 1 for
+    /// `atomic`.
+    pub atomic_since: Option<u32>,
+    /// The schema of the replicated state, if the option `state` names its type.
+    pub state: Option<SchemaOf>,
+    /// The methods with `#[rpc(timer)]`, and the `then` methods of tasks. They are not among `methods`, since no client
+    /// can call them.
+    pub timers: &'static [&'static MethodDescriptor],
+    /// The methods with `#[rpc(task)]`, which are not among `methods` either.
+    pub tasks: &'static [&'static MethodDescriptor],
+    /// How long a replicated service keeps an idempotency key and its reply: the option `keep_keys`, or 24 hours.
+    pub keep_keys: Duration,
+    /// `None` without the option `grpc`.
+    #[doc(hidden)]
+    pub grpc: Option<GrpcOptions>,
+}
+
+/// What a trait says about gRPC.
+#[derive(Clone, Copy, Debug)]
+pub struct GrpcOptions {
+    /// The option `grpc`.
+    pub name: &'static str,
+    /// The option `numbers`, and the text of that file.
+    pub numbers: Option<(&'static str, &'static str)>,
+    /// The wire names of the methods with the option `grpc`, each with its value.
+    pub method_names: &'static [(&'static str, &'static str)],
+    /// The options for its `.proto` file, such as `go_package`, each with its value.
+    pub file_options: &'static [(&'static str, &'static str)],
+    /// Whether the service has `unknown_fields = "deny"`.
+    pub denies_unknown: bool,
+    /// Whether the service has `unknown_fields = "typos"`.
+    pub refuses_typos: bool,
 }
 
 /// A method of a service.
@@ -79,6 +120,39 @@ pub struct MethodDescriptor {
     pub stream: Option<StreamDescriptor>,
     /// The method's own error, if it has one.
     pub error: Option<ErrorDescriptor>,
+    /// Whether callers send a stream. `arguments` describes one item then.
+    pub takes_stream: bool,
+    /// When a server offers the method as a tool of MCP; `None` without the option `tool`.
+    pub tool: Option<ToolOffer>,
+    #[doc(hidden)]
+    pub arguments_decoder: MessageDecoder,
+    #[doc(hidden)]
+    pub reply_decoder: MessageDecoder,
+}
+
+/// When a server offers a method as a tool of MCP.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ToolOffer {
+    /// Always: the option `tool`.
+    Always,
+    /// Only if the server is set to: the option `tool = "opt-in"`.
+    OptIn,
+}
+
+/// Decodes a message as its Rust type, for code that has only the descriptor.
+///
+/// The crate of the trait has to compile each of these functions, so they are `None` unless something needs them.
+#[derive(Clone, Copy, Debug)]
+pub struct MessageDecoder {
+    /// Decodes JSON as the stub does, and drops the value.
+    pub check: Option<fn(&str) -> serde_json::Result<()>>,
+    /// Decodes JSON, and encodes the value again. Returns `None` if the JSON does not fit.
+    pub rewrite: Option<fn(&str) -> Option<String>>,
+}
+
+impl MessageDecoder {
+    /// For a message of which only the schema is known.
+    pub const NONE: Self = Self { check: None, rewrite: None };
 }
 
 /// The error type of a method that has one of its own.
@@ -91,12 +165,14 @@ pub struct ErrorDescriptor {
     /// Returns what callers receive if the method fails with this value, in JSON. `None` if the type has no such
     /// value.
     pub response: fn(&MethodDescriptor, &Value) -> Option<Value>,
+    #[doc(hidden)]
+    pub decoder: MessageDecoder,
 }
 
 impl ErrorDescriptor {
     /// An error type of which only the schema is known.
     pub const fn new(schema: SchemaOf) -> Self {
-        Self { schema, codes: || &[], response: |_, _| None }
+        Self { schema, codes: || &[], response: |_, _| None, decoder: MessageDecoder::NONE }
     }
 }
 
@@ -153,6 +229,36 @@ pub enum Compat {
 }
 
 impl ServiceDescriptor {
+    /// A service without methods, whose options have their defaults.
+    pub const fn new(name: &'static str) -> Self {
+        Self {
+            name,
+            prefix: "",
+            docs: "",
+            compat: Compat::Backward,
+            is_internal: false,
+            is_replicated: false,
+            methods: &[],
+            reserved: &[],
+            fingerprint: 0,
+            file: "",
+            line: 0,
+            version: 1,
+            oldest: 1,
+            atomic_since: None,
+            state: None,
+            timers: &[],
+            tasks: &[],
+            keep_keys: KEEP_KEYS_DEFAULT,
+            grpc: None,
+        }
+    }
+
+    /// The name by which logs know the version of the service: the prefix, or the trait's name if there is no prefix.
+    pub fn version_name(&self) -> &'static str {
+        if self.prefix.is_empty() { self.name } else { self.prefix }
+    }
+
     /// The doc comment as callers read it, without rustdoc's own syntax.
     #[doc(hidden)]
     pub fn description(&self) -> String {
@@ -166,6 +272,31 @@ impl ServiceDescriptor {
 }
 
 impl MethodDescriptor {
+    /// A method that takes and returns `()`, and whose options have their defaults. `name` is its whole wire name.
+    pub const fn new(name: &'static str) -> Self {
+        Self {
+            name,
+            aliases: &[],
+            docs: "",
+            idempotency: Idempotency::None,
+            timeout_ms: None,
+            retries: None,
+            hedge_ms: None,
+            detach: true,
+            urgent: false,
+            deprecated: None,
+            parameters: Parameters::Message,
+            arguments: schema_of::<()>,
+            reply: schema_of::<()>,
+            stream: None,
+            error: None,
+            takes_stream: false,
+            tool: None,
+            arguments_decoder: MessageDecoder::NONE,
+            reply_decoder: MessageDecoder::NONE,
+        }
+    }
+
     /// The doc comment as callers read it, without rustdoc's own syntax.
     #[doc(hidden)]
     pub fn description(&self) -> String {
@@ -207,5 +338,16 @@ impl Compat {
             Self::Backward => "backward",
             Self::None => "none",
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_version_is_named_after_the_prefix_or_else_the_trait() {
+        assert_eq!(ServiceDescriptor::new("Seats").version_name(), "Seats");
+        assert_eq!(ServiceDescriptor { prefix: "hall", ..ServiceDescriptor::new("Seats") }.version_name(), "hall");
     }
 }

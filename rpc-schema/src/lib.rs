@@ -55,7 +55,6 @@ mod documents;
 mod error;
 #[cfg(feature = "documents")]
 mod example;
-mod extensions;
 #[cfg(feature = "__generator")]
 #[doc(hidden)]
 pub mod generator;
@@ -89,8 +88,10 @@ pub use compat::{CONTRACT_FORMAT, Contract, Exchange, MethodContract, ServiceCon
 pub use contract_lock::{AcceptedBreak, Allowance, BlessError, CONTRACT_LOCK_FORMAT, ContractLock};
 pub use descriptor::{
     Compat, ErrorDescriptor, Idempotency, MethodDescriptor, Parameters, Resume, SchemaOf, ServiceDescriptor,
-    StreamDescriptor, schema_of,
+    StreamDescriptor, ToolOffer, schema_of,
 };
+#[doc(hidden)]
+pub use descriptor::{GrpcOptions, MessageDecoder};
 #[cfg(feature = "documents")]
 pub use documents::{ConnectMethod, ProtoGap, html_policy};
 #[cfg(feature = "documents")]
@@ -99,9 +100,6 @@ pub use documents::{Tool, grpc};
 pub use error::{NameConflict, SchemaError};
 #[cfg(feature = "documents")]
 pub use example::example;
-#[doc(hidden)]
-pub use extensions::GrpcOptions;
-pub use extensions::ServiceExtensions;
 pub use nearest::nearest;
 #[doc(hidden)]
 pub use nearest::{nearest_method, resembles};

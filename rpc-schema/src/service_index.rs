@@ -1,22 +1,10 @@
 //! What the service index of an application does at compile time: it joins the services of several crates, and refuses
 //! names that two of them claim. Within one crate, the source scan of the build script checks that.
 
-use crate::descriptor::{Compat, MethodDescriptor, ServiceDescriptor};
+use crate::descriptor::{MethodDescriptor, ServiceDescriptor};
 
 /// Fills the places of a list until it is joined.
-static PLACEHOLDER: ServiceDescriptor = ServiceDescriptor {
-    name: "",
-    prefix: "",
-    docs: "",
-    compat: Compat::None,
-    is_internal: true,
-    is_replicated: false,
-    methods: &[],
-    reserved: &[],
-    fingerprint: 0,
-    file: "",
-    line: 0,
-};
+static PLACEHOLDER: ServiceDescriptor = ServiceDescriptor::new("");
 
 /// One list of the services of several crates. `N` must be the number of all services.
 ///
@@ -148,30 +136,13 @@ const fn fail(mut parts: &[&str]) -> ! {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::descriptor::{Idempotency, Parameters, schema_of};
 
     static GET: MethodDescriptor = method("get", &["read"]);
     static PUT: MethodDescriptor = method("put", &[]);
     static READ: MethodDescriptor = method("read", &[]);
 
     const fn method(name: &'static str, aliases: &'static [&'static str]) -> MethodDescriptor {
-        MethodDescriptor {
-            name,
-            aliases,
-            docs: "",
-            idempotency: Idempotency::None,
-            timeout_ms: None,
-            retries: None,
-            hedge_ms: None,
-            detach: true,
-            urgent: false,
-            deprecated: None,
-            parameters: Parameters::Message,
-            arguments: schema_of::<u64>,
-            reply: schema_of::<u64>,
-            stream: None,
-            error: None,
-        }
+        MethodDescriptor { aliases, ..MethodDescriptor::new(name) }
     }
 
     const fn service(
@@ -179,19 +150,7 @@ mod tests {
         methods: &'static [&'static MethodDescriptor],
         reserved: &'static [&'static str],
     ) -> ServiceDescriptor {
-        ServiceDescriptor {
-            name,
-            prefix: "",
-            docs: "",
-            compat: Compat::None,
-            is_internal: false,
-            is_replicated: false,
-            methods,
-            reserved,
-            fingerprint: 0,
-            file: "src/lib.rs",
-            line: 1,
-        }
+        ServiceDescriptor { methods, reserved, file: "src/lib.rs", line: 1, ..ServiceDescriptor::new(name) }
     }
 
     static STORE: ServiceDescriptor = service("Store", &[&GET], &["drop"]);

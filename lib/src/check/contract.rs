@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use traitwire_schema::generator::Document;
-use traitwire_schema::{Catalogue, MethodDescriptor, SchemaOf};
+use traitwire_schema::{Catalogue, MessageDecoder, MethodDescriptor};
 
 use super::rule::{Rule, Violation};
 use super::target::{Observation, Outcome, Request, Target};
-use crate::codegen::decoder::{Decoder, decoder_of};
 use crate::codegen::is_unencodable;
 use crate::dispatch::unknown_method;
 use crate::error::{RpcError, RpcResult};
@@ -33,7 +32,7 @@ struct Messages {
 /// A message from a service to its caller.
 struct Returned {
     document: Document,
-    decoder: Option<Decoder>,
+    decoder: MessageDecoder,
 }
 
 impl Contract {
@@ -57,7 +56,7 @@ impl Contract {
             return Err("there is no method to check: all are skipped, or the server has no annotated trait".to_owned());
         }
         if target.is_replicated() {
-            let timers = contract.catalogue.services().iter().flat_map(|service| service.extensions().timers());
+            let timers = contract.catalogue.services().iter().flat_map(|service| service.timers);
             contract.timers = timers.map(|timer| timer.name).collect();
         }
         Ok(contract)
@@ -66,10 +65,6 @@ impl Contract {
     pub(super) fn method(&self, name: &str) -> RpcResult<&'static MethodDescriptor> {
         let (_, method) = self.catalogue.method(name).ok_or_else(|| unknown_method(self.catalogue.services(), name))?;
         Ok(method)
-    }
-
-    pub(super) fn takes_stream(&self, method: &MethodDescriptor) -> bool {
-        self.catalogue.takes_stream(method)
     }
 
     /// The schema of a method's arguments, or of each item if it takes a stream.
@@ -147,12 +142,11 @@ impl Messages {
     fn new(catalogue: &Catalogue, method: &MethodDescriptor) -> Self {
         let messages = catalogue.messages(method);
         let document = |message| Document::new(&catalogue.message_document(message));
-        let returned =
-            |message, schema: SchemaOf| Returned { document: document(message), decoder: decoder_of(schema) };
+        let returned = |message, decoder| Returned { document: document(message), decoder };
         Self {
             arguments: document(&messages.arguments),
-            reply: returned(&messages.reply, method.reply),
-            error: messages.error.as_ref().zip(method.error).map(|(message, error)| returned(message, error.schema)),
+            reply: returned(&messages.reply, method.reply_decoder),
+            error: messages.error.as_ref().zip(method.error).map(|(message, error)| returned(message, error.decoder)),
         }
     }
 }
@@ -161,7 +155,7 @@ impl Returned {
     fn read(&self, json: &str, role: &str, method: &str) -> Result<Value, Violation> {
         let subject = || format!("The {role} {} of `{method}`", Excerpt(json));
         let undecodable = |error| Rule::Decodes.broken(format!("{} cannot be decoded: {error}", subject()));
-        if let Some(decode) = self.decoder {
+        if let Some(decode) = self.decoder.check {
             decode(json).map_err(undecodable)?;
         }
         let value = serde_json::from_str(json).map_err(undecodable)?;

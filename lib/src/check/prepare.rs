@@ -53,7 +53,7 @@ pub(super) async fn record(runner: &mut Runner<'_>, preparations: Vec<Preparatio
 
 async fn answer(runner: &mut Runner<'_>, run: &mut Run, call: &Call) -> RpcResult<Bytes> {
     let method = runner.contract.method(&call.method)?;
-    if method.is_stream() || runner.contract.takes_stream(method) {
+    if method.is_stream() || method.takes_stream {
         return Err(RpcError::unimplemented("`prepare` cannot use streams"));
     }
     let arguments = serde_json::from_slice(&call.arguments);

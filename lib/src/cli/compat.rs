@@ -227,8 +227,7 @@ fn check(application: &Application<'_>, lock: &LockFile, output: &Output) -> Res
 /// The untyped places in the `.proto` files for Connect. Services with the option `grpc` are left out: their clients
 /// use the gRPC files, which have more exact types.
 fn connect_gaps(services: &[&'static ServiceDescriptor]) -> Result<Vec<ProtoGap>, SchemaError> {
-    let without_grpc: Vec<_> =
-        services.iter().copied().filter(|service| service.extensions().grpc().is_none()).collect();
+    let without_grpc: Vec<_> = services.iter().copied().filter(|service| service.grpc.is_none()).collect();
     Ok(Catalogue::new(&without_grpc)?.proto_gaps())
 }
 

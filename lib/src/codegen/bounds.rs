@@ -11,13 +11,13 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use traitwire_schema::{MethodDescriptor, schema_of};
+use traitwire_schema::{ErrorDescriptor, MessageDecoder, MethodDescriptor, schema_of};
 
 use super::respond::{ReplyFuture, respond, respond_typed, typed_error};
 use super::status::Status;
 use crate::error::{RpcError, RpcResult};
-use crate::json::decode::{self, Checks, Rewrite, UnknownFields};
-use crate::json::{encode, slot};
+use crate::json::decode::{self, Checks, UnknownFields};
+use crate::json::encode;
 use crate::rpc::RpcClient;
 
 /// What an `async` method of a trait returns when it is called through `dyn`.
@@ -113,32 +113,33 @@ pub fn state_schema<S: DescribedState>(generator: &mut SchemaGenerator) -> Schem
     S::describe(generator)
 }
 
-/// The schema of a method's arguments.
-pub fn arguments_schema<M: Method<INDEX>, const INDEX: usize>(generator: &mut SchemaGenerator) -> Schema {
-    if const { M::IS_REWRITTEN } {
-        slot::offer::<Rewrite>(generator, encode::rewrite::<M::Arguments>);
+/// A descriptor with all that follows from the types of a method. Generated code adds the options.
+pub const fn method_descriptor<M: Method<INDEX>, const INDEX: usize>(name: &'static str) -> MethodDescriptor {
+    MethodDescriptor {
+        arguments: M::Arguments::describe,
+        reply: M::Reply::describe,
+        // A check makes the arguments itself, and only judges what comes back.
+        arguments_decoder: MessageDecoder { check: None, ..decoder::<M::Arguments>(M::IS_REWRITTEN) },
+        reply_decoder: decoder::<M::Reply>(M::IS_REWRITTEN),
+        ..MethodDescriptor::new(name)
     }
-    M::Arguments::describe(generator)
 }
 
-/// The schema of a method's reply.
-pub fn reply_schema<M: Method<INDEX>, const INDEX: usize>(generator: &mut SchemaGenerator) -> Schema {
-    #[cfg(feature = "testing")]
-    super::decoder::offer::<M::Reply>(generator);
-    if const { M::IS_REWRITTEN } {
-        slot::offer::<Rewrite>(generator, encode::rewrite::<M::Reply>);
-    }
-    M::Reply::describe(generator)
+/// A descriptor with all that follows from the method's own error type. Generated code adds the codes.
+pub const fn error_descriptor<M: Method<INDEX>, const INDEX: usize>() -> ErrorDescriptor {
+    ErrorDescriptor { decoder: decoder::<M::Error>(M::IS_REWRITTEN), ..ErrorDescriptor::new(M::Error::describe) }
 }
 
-/// The schema of a method's own error.
-pub fn error_schema<M: Method<INDEX>, const INDEX: usize>(generator: &mut SchemaGenerator) -> Schema {
-    #[cfg(feature = "testing")]
-    super::decoder::offer::<M::Error>(generator);
-    if const { M::IS_REWRITTEN } {
-        slot::offer::<Rewrite>(generator, encode::rewrite::<M::Error>);
+/// The compiler evaluates this, so the crate of the trait compiles only the functions that end up in a descriptor.
+const fn decoder<T: DeserializeOwned + Serialize>(is_rewritten: bool) -> MessageDecoder {
+    MessageDecoder {
+        check: if cfg!(feature = "testing") { Some(check_decodes::<T>) } else { None },
+        rewrite: if is_rewritten { Some(encode::rewrite::<T>) } else { None },
     }
-    M::Error::describe(generator)
+}
+
+fn check_decodes<T: DeserializeOwned>(json: &str) -> serde_json::Result<()> {
+    serde_json::from_str::<T>(json).map(drop)
 }
 
 /// The error object that callers receive if a method fails with `error`, for the examples in API descriptions. `error`

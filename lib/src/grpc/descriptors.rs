@@ -160,7 +160,7 @@ fn service(table: &Table) -> ServiceDescriptorProto {
             input_type: Some(scope.full_name(&table.types[method.request].name)),
             output_type: Some(scope.full_name(&table.types[method.response].name)),
             options: Some(options).filter(|options| *options != MethodOptions::default()),
-            client_streaming: method.takes_stream.then_some(true),
+            client_streaming: descriptor.takes_stream.then_some(true),
             server_streaming: descriptor.is_stream().then_some(true),
         }
     });

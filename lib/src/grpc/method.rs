@@ -89,11 +89,13 @@ impl GrpcMethod {
     /// If the JSON does not fit, or would arrive as another value. Then `out` has a part of it.
     pub(crate) fn write(&self, message: Message, json: &[u8], out: &mut Vec<u8>) -> Result<(), Mistake> {
         let descriptor = self.descriptor();
-        let (message_type, schema, role) = match message {
-            Message::Request => (self.mapped.request, descriptor.arguments, Role::Request),
-            Message::Reply => (self.mapped.response, descriptor.reply, Role::Reply),
+        let (message_type, schema, decoder, role) = match message {
+            Message::Request => {
+                (self.mapped.request, descriptor.arguments, descriptor.arguments_decoder, Role::Request)
+            }
+            Message::Reply => (self.mapped.response, descriptor.reply, descriptor.reply_decoder, Role::Reply),
             Message::Error => match self.mapped.error.zip(descriptor.error) {
-                Some((message_type, error)) => (message_type, error.schema, Role::Reply),
+                Some((message_type, error)) => (message_type, error.schema, error.decoder, Role::Reply),
                 None => return Err(Mistake::invalid("the method has no error type")),
             },
         };
@@ -102,7 +104,7 @@ impl GrpcMethod {
         if memmem::find(json, b"null").is_none() {
             return Ok(());
         }
-        let nulls = self.nulls[message as usize].get_or_init(|| Nulls::new(schema));
+        let nulls = self.nulls[message as usize].get_or_init(|| Nulls::new(schema, decoder));
         let Some(field) = nulls.first_in_doubt(json) else { return Ok(()) };
         let arriving = self.codec().to_json(message_type, &out[begin..], role, usize::MAX)?;
         if nulls.is_any_lost(json, &arriving) {

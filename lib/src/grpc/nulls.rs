@@ -7,28 +7,25 @@
 use memchr::memmem;
 use schemars::generate::SchemaSettings;
 use serde_json::Value;
-use traitwire_schema::SchemaOf;
-
-use crate::json::decode::Rewrite;
-use crate::json::slot;
+use traitwire_schema::{MessageDecoder, SchemaOf};
 
 /// What the type of a message may mean by a null.
 #[derive(Debug)]
 pub(super) struct Nulls {
     /// The fields that serde may leave out, as JSON with their quotes. Any other null is simply how it writes `None`.
     optional_keys: Vec<String>,
-    rewrite: Option<Rewrite>,
+    decoder: MessageDecoder,
 }
 
 impl Nulls {
-    pub(super) fn new(schema: SchemaOf) -> Self {
+    pub(super) fn new(schema: SchemaOf, decoder: MessageDecoder) -> Self {
         let mut generator = SchemaSettings::draft2020_12().for_serialize().into_generator();
         let mut optional_keys = Vec::new();
         add_optional_keys(schema(&mut generator).as_value(), &mut optional_keys);
         for definition in generator.definitions().values() {
             add_optional_keys(definition, &mut optional_keys);
         }
-        Self { optional_keys, rewrite: slot::take(schema) }
+        Self { optional_keys, decoder }
     }
 
     /// The first field in `json` that is null although serde may leave it out.
@@ -44,7 +41,7 @@ impl Nulls {
     /// a hash map has another order each time.
     pub(super) fn is_any_lost(&self, sent: &[u8], arriving: &[u8]) -> bool {
         let count = |json: &[u8]| {
-            let rewritten = self.rewrite?(std::str::from_utf8(json).ok()?)?;
+            let rewritten = self.decoder.rewrite?(std::str::from_utf8(json).ok()?)?;
             Some(rewritten.matches("null").count())
         };
         count(sent).zip(count(arriving)).is_some_and(|(sent, arriving)| arriving < sent)

@@ -24,7 +24,6 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use traitwire_schema::{MethodDescriptor, Parameters, TooNew};
 
-pub(crate) use self::rules::Rewrite;
 use self::rules::rules;
 use self::slot::Slot;
 use self::strict::{Fast, Seen, Strict};

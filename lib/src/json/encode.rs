@@ -57,7 +57,8 @@ pub(crate) fn typed_into<T: Serialize + DeserializeOwned>(message: &T, buffer: S
     unless_lost(writer::write(message, buffer), message, tally_of::<T>)
 }
 
-/// The [`Rewrite`](decode::Rewrite) of a type. A value that cannot be encoded again gives an empty text.
+/// Decodes JSON as a `T`, and encodes that again. `None` if it does not fit. A value that cannot be encoded again gives
+/// an empty text.
 pub(crate) fn rewrite<T: DeserializeOwned + Serialize>(json: &str) -> Option<String> {
     let decoded: T = decode::quietly(json)?;
     Some(typed(&decoded).unwrap_or_default())

@@ -72,8 +72,6 @@ struct Shared {
     /// One permit for each open stream.
     streams: Arc<Semaphore>,
     client_streams: Arc<Semaphore>,
-    /// The wire names of the methods whose callers send streams.
-    take_streams: Vec<&'static str>,
     #[cfg(feature = "grpc")]
     grpc: grpc::Shared,
     bodies: Bodies,
@@ -169,11 +167,6 @@ impl ServerState {
             shared: Arc::new(Shared {
                 documents: Arc::new(Documents::new(&services, parts.document_info, parts.has_opt_in_tools)),
                 metrics: parts.metrics.map(|registry| Metrics::new(registry, &services)),
-                take_streams: services
-                    .iter()
-                    .flat_map(|service| service.extensions().client_streams())
-                    .copied()
-                    .collect(),
                 #[cfg(feature = "grpc")]
                 grpc: grpc::Shared::new(&services, &health, &limits),
                 client_streams: Arc::new(Semaphore::new(limits.client_streams.min(PERMITS_MAX))),
@@ -294,11 +287,6 @@ impl ServerState {
     /// The descriptor of a method.
     pub(super) fn method(&self, name: &str) -> Option<&'static MethodDescriptor> {
         self.shared.handler.method(name)
-    }
-
-    /// Whether the callers of a method send a stream.
-    pub(super) fn takes_stream(&self, method: &MethodDescriptor) -> bool {
-        self.shared.take_streams.contains(&method.name)
     }
 
     /// The response to `GET /metrics` with these headers; `None` if the server has no metrics.

@@ -24,7 +24,7 @@ struct MethodCounts {
 
 impl CallCounts {
     pub(super) fn new(services: &[&'static ServiceDescriptor]) -> Self {
-        let methods = services.iter().flat_map(|service| service.methods.iter().chain(service.extensions().timers()));
+        let methods = services.iter().flat_map(|service| service.methods.iter().chain(service.timers));
         Self(methods.filter(|method| !method.is_stream()).map(|method| (*method, MethodCounts::default())).collect())
     }
 

@@ -269,7 +269,7 @@ fn atomic_services(tested: &TestedServices<'_>, versions: &Versions) -> BTreeSet
     let mut names = BTreeSet::new();
     for service in (tested.access.methods.services)() {
         let name = service.version_name();
-        if service.extensions().atomic_since().is_some_and(|since| since <= versions.get(name)) {
+        if service.atomic_since.is_some_and(|since| since <= versions.get(name)) {
             names.insert(name.to_owned());
         }
     }

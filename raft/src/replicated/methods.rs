@@ -100,9 +100,8 @@ impl Methods {
             let method = self.find_with_input(name)?;
             for service in (self.services)() {
                 let version = version_of(service.version_name());
-                let extensions = service.extensions();
-                let has_method = service.methods.iter().chain(extensions.timers()).any(|own| own.name == method.name);
-                if has_method && version < extensions.version() {
+                let has_method = service.methods.iter().chain(service.timers).any(|own| own.name == method.name);
+                if has_method && version < service.version {
                     check_version(method, arguments, version).map_err(invalid)?;
                 }
             }
@@ -126,7 +125,7 @@ impl Methods {
 
     /// The commands, timers and tasks, each with its aliases.
     pub(super) fn pausable(&self) -> Vec<(&'static str, &'static [&'static str])> {
-        let timers = (self.services)().into_iter().flat_map(|service| service.extensions().timers()).copied();
+        let timers = (self.services)().into_iter().flat_map(|service| service.timers).copied();
         let tasks = (self.tasks)().into_iter().map(|task| task.method);
         self.commands().chain(timers).chain(tasks).map(|method| (method.name, method.aliases)).collect()
     }
@@ -150,10 +149,7 @@ impl Methods {
 
     /// The range of versions that each service can run, under the name that its version has in the log.
     pub(super) fn service_versions(&self) -> Vec<(&'static str, RangeInclusive<u32>)> {
-        let versions = |service: &ServiceDescriptor| {
-            let extensions = service.extensions();
-            (service.version_name(), extensions.oldest()..=extensions.version())
-        };
+        let versions = |service: &ServiceDescriptor| (service.version_name(), service.oldest..=service.version);
         (self.services)().into_iter().map(versions).collect()
     }
 

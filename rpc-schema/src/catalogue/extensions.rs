@@ -1,5 +1,5 @@
-//! The extensions of services as data, for contracts and the fingerprint: versions, the schemas of the state and of
-//! the timers, and the codes of errors.
+//! The extensions of a contract: what it records of a replicated service beside its methods. These are the versions,
+//! the schemas of the state and of the timers, and the codes of errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use crate::references::{JsonDefinitions, with_references};
 use crate::schema::DEFINITIONS;
 use crate::{Catalogue, MethodDescriptor, SchemaOf, ServiceDescriptor, key_kind};
 
-/// What a contract records of the extensions of one service. It has no documentation.
+/// The extensions of a contract for one service. It has no documentation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct RecordedExtensions {
@@ -123,10 +123,9 @@ impl Catalogue {
     /// The versions, state, timers and error codes of a service, for its contract. `None` if it is at version 1, and
     /// has no state, no timers and no `atomic`. It has no entry then, so that its contract can keep format 1.
     fn record(&self, service: &ServiceDescriptor) -> Option<RecordedExtensions> {
-        let extensions = service.extensions();
-        let has_first_rules = extensions.version() == 1 && extensions.atomic_since().is_none();
-        let stored_calls = [extensions.timers(), extensions.tasks()].concat();
-        if has_first_rules && extensions.state().is_none() && stored_calls.is_empty() {
+        let has_first_rules = service.version == 1 && service.atomic_since.is_none();
+        let stored_calls = [service.timers, service.tasks].concat();
+        if has_first_rules && service.state.is_none() && stored_calls.is_empty() {
             return None;
         }
         let mut timers = BTreeMap::new();
@@ -140,11 +139,11 @@ impl Catalogue {
         let codes = commands.map(|method| (method.name.to_owned(), self.codes_by_variant(method)));
         Some(RecordedExtensions {
             timers,
-            version: extensions.version(),
-            oldest: extensions.oldest(),
-            atomic_since: extensions.atomic_since(),
+            version: service.version,
+            oldest: service.oldest,
+            atomic_since: service.atomic_since,
             codes: codes.filter(|(_, codes)| !codes.is_empty()).collect(),
-            state: extensions.state().map(State::new),
+            state: service.state.map(State::new),
         })
     }
 

@@ -11,11 +11,8 @@ const BEARER: &str = "bearer";
 /// What documents say about a program besides its services. Everything has a default.
 ///
 /// ```
-/// # use traitwire_schema::{Catalogue, Compat, DocumentInfo, ServiceDescriptor};
-/// # static SHOP_SERVICE: ServiceDescriptor = ServiceDescriptor {
-/// #     name: "Shop", prefix: "", docs: "", compat: Compat::Backward, is_internal: false,
-/// #     is_replicated: false, methods: &[], reserved: &[], fingerprint: 0, file: "", line: 1,
-/// # };
+/// # use traitwire_schema::{Catalogue, DocumentInfo, ServiceDescriptor};
+/// # static SHOP_SERVICE: ServiceDescriptor = ServiceDescriptor::new("Shop");
 /// let info = DocumentInfo::new()
 ///     .title("Corner shop")
 ///     .version(env!("CARGO_PKG_VERSION"))

@@ -31,7 +31,6 @@ impl Catalogue {
             services: only_public(&self.services),
             given_services: only_public(&self.given_services),
             contents: OnceLock::new(),
-            client_streams: self.client_streams.clone(),
             offered_tools: self.offered_tools.iter().filter(|tool| is_public(tool.service)).cloned().collect(),
             info: self.info.for_public(),
             is_public: true,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::conflict::method_place;
-use crate::{MethodDescriptor, SchemaError, ServiceDescriptor};
+use crate::{MethodDescriptor, SchemaError, ServiceDescriptor, ToolOffer};
 
 /// The key among the types of a contract under which it has the wire name of each tool. Programs without tools take
 /// the entry for an unused type, so it needs no new format.
@@ -24,10 +24,10 @@ pub(crate) struct MarkedTool {
 pub(super) fn marked(services: &[&'static ServiceDescriptor]) -> Vec<MarkedTool> {
     let mut tools = Vec::new();
     for &service in services {
-        for &(wire_name, is_opt_in) in service.extensions().tools() {
-            if let Some(method) = service.method(wire_name) {
-                tools.push(MarkedTool { name: wire_name.replace('.', "_"), service, method, is_opt_in });
-            }
+        for &method in service.methods {
+            let Some(offer) = method.tool else { continue };
+            let is_opt_in = offer == ToolOffer::OptIn;
+            tools.push(MarkedTool { name: method.name.replace('.', "_"), service, method, is_opt_in });
         }
     }
     tools

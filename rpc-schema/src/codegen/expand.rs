@@ -20,22 +20,22 @@ use proc_macro2::TokenStream;
 use quote::{ToTokens, quote};
 use syn::Path;
 
-use super::model::{Extensions, Service};
+use super::model::Service;
 
 /// All items for an annotated trait.
-pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream {
+pub(super) fn service(service: &Service) -> TokenStream {
     if service.is_replicated {
-        return replicated::service(service, extensions);
+        return replicated::service(service);
     }
     // The trait itself, and its implementation for `Arc<T>`.
     let contract = contract::contract(service);
     let for_arc = contract::for_arc(service);
     // The structs of arguments, and the private type through which the runtime knows the types of each method.
-    let arguments = arguments::all(service, extensions);
-    let methods = methods::methods(service, extensions);
-    let descriptor = descriptor::service(service, extensions);
+    let arguments = arguments::all(service);
+    let methods = methods::methods(service);
+    let descriptor = descriptor::service(service);
     let server = server::server(service);
-    let stub = stub::stub(service, extensions);
+    let stub = stub::stub(service);
     let mock = mock::mock(service);
     quote! { #contract #for_arc #arguments #methods #descriptor #server #stub #mock }
 }

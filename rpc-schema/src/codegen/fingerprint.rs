@@ -7,11 +7,12 @@ use std::fmt::Write;
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 use quote::ToTokens;
 
-use super::model::{Extensions, Method, ParameterDefault, ResumeFields, Service, WireName};
+use super::model::{Method, ParameterDefault, ResumeFields, Service, WireName};
+use crate::ToolOffer;
 
 /// The fingerprint of `service`.
-pub(super) fn fingerprint(service: &Service, extensions: &Extensions) -> u64 {
-    fnv1a_64(canonical(service, extensions).as_bytes())
+pub(super) fn fingerprint(service: &Service) -> u64 {
+    fnv1a_64(canonical(service).as_bytes())
 }
 
 /// FNV-1a with 64 bits (Fowler, Noll, Vo): small, and the same on all platforms. It detects mistakes, not attacks.
@@ -22,7 +23,7 @@ fn fnv1a_64(bytes: &[u8]) -> u64 {
 }
 
 /// The text that is hashed: one fact per line, in the order of the source.
-fn canonical(service: &Service, extensions: &Extensions) -> String {
+fn canonical(service: &Service) -> String {
     let mut text = String::new();
     let mut fact = |key: &str, value: &dyn std::fmt::Display| {
         writeln!(text, "{key} {value}").expect("writing to a string cannot fail");
@@ -36,44 +37,51 @@ fn canonical(service: &Service, extensions: &Extensions) -> String {
     if service.is_replicated {
         fact("replicated", &true);
     }
-    if extensions.version > 1 {
-        fact("versions", &format_args!("{} {}", extensions.oldest, extensions.version));
+    if service.version > 1 {
+        fact("versions", &format_args!("{} {}", service.oldest, service.version));
     }
-    if let Some(since) = extensions.atomic_since {
+    if let Some(since) = service.atomic_since {
         fact("atomic since", &since);
     }
-    if let Some(state) = &extensions.state {
+    if let Some(state) = &service.state {
         fact("state", &tokens_text(state));
     }
-    if let Some(upgrade) = &extensions.upgrade {
+    if let Some(upgrade) = &service.upgrade {
         fact("upgrade", &upgrade.item.sig.ident);
     }
-    for timer in &extensions.timers {
-        fact("timer", timer);
+    for timer in timers(service) {
+        fact("timer", &timer.wire_name.text);
     }
-    for task in &extensions.tasks {
+    for task in &service.tasks {
         fact("task", &task.ident);
     }
-    if let Some(name) = &extensions.grpc.name {
+    if let Some(name) = &service.grpc.name {
         fact("grpc", &name.value());
     }
-    for (method, name) in &extensions.grpc.method_names {
+    for (method, name) in service.grpc_method_names() {
         fact("grpc name", &format_args!("{method} {}", name.value()));
     }
-    for (option, value) in &extensions.grpc.file_options {
+    for (option, value) in &service.grpc.file_options {
         fact(option, value);
     }
-    if let Some(seconds) = &extensions.keep_keys_seconds {
+    if let Some(seconds) = &service.keep_keys_seconds {
         fact("keep_keys", seconds);
     }
     fact("reserved", &joined(&service.reserved));
     for method in &service.methods {
         method_facts(method, &mut fact);
-        if let Some(is_opt_in) = extensions.tool(method) {
-            fact("tool", &is_opt_in);
+        if let Some(offer) = method.tool {
+            fact("tool", &(offer == ToolOffer::OptIn));
         }
     }
     text
+}
+
+/// The methods with the option `timer`, and then the `then` of each task.
+fn timers(service: &Service) -> impl Iterator<Item = &Method> {
+    let thens = service.tasks.iter().filter_map(|task| task.options.then.as_ref());
+    let thens = thens.filter_map(|then| service.methods.iter().find(|method| method.ident() == then));
+    service.methods.iter().filter(|method| method.has_timer_option).chain(thens)
 }
 
 /// Calls `fact` with the key and the value of each property of `method` that the fingerprint covers.
@@ -86,7 +94,6 @@ fn method_facts(method: &Method, fact: &mut impl FnMut(&str, &dyn std::fmt::Disp
     fact("retry", &format_args!("{:?}", method.retries));
     fact("hedge", &format_args!("{:?}", method.hedge_ms));
     fact("detach", &method.detach);
-    // Written only if set, so that services without this option keep their earlier fingerprints.
     if method.urgent {
         fact("urgent", &true);
     }
@@ -147,9 +154,7 @@ mod tests {
     use quote::quote;
 
     fn fingerprint(attribute: &str, item: &str) -> u64 {
-        let (service, extensions) =
-            crate::codegen::parse_with_extensions(attribute.parse().unwrap(), item.parse().unwrap()).unwrap();
-        super::fingerprint(&service, &extensions)
+        super::fingerprint(&crate::codegen::parse(attribute.parse().unwrap(), item.parse().unwrap()).unwrap())
     }
 
     const PLAIN: &str = "trait Kv: Send + Sync {

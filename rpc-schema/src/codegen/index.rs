@@ -33,7 +33,7 @@ use std::process::ExitCode;
 
 use syn::Attribute;
 
-use super::model::{Extensions, Service};
+use super::model::Service;
 use crate::SchemaError;
 
 /// A whole build script: scans `root`, which is the module `module`, and writes the index to `service_index.rs` in
@@ -79,7 +79,6 @@ pub struct ServiceIndex {
 #[derive(Debug)]
 struct IndexedService {
     service: Service,
-    extensions: Extensions,
     /// The path of its module: `crate::services::kv`.
     module: String,
     /// The conditions of the trait and of all modules around it.

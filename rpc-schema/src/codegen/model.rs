@@ -7,47 +7,42 @@ use syn::punctuated::Punctuated;
 use syn::{Attribute, Expr, Ident, LitStr, Path, Token, TraitItemFn, Type, TypeParamBound, Visibility};
 
 use super::paths::stream_item;
-use crate::{Compat, Idempotency};
+use crate::{Compat, Idempotency, ToolOffer};
 
-pub use super::names::Names;
+pub(crate) use super::names::Names;
 
 /// One annotated trait.
 #[derive(Debug)]
-pub struct Service {
+pub(crate) struct Service {
     /// The path of the runtime crate in generated code, `::traitwire` unless `crate = ".."` says otherwise.
-    pub runtime: Path,
+    pub(crate) runtime: Path,
     /// The attributes that stay on the trait.
-    pub attributes: Vec<Attribute>,
+    pub(crate) attributes: Vec<Attribute>,
     /// The visibility of the trait and of everything that is generated for it.
-    pub visibility: Visibility,
+    pub(crate) visibility: Visibility,
     /// The trait's name.
-    pub ident: Ident,
+    pub(crate) ident: Ident,
     /// The bounds after the colon.
-    pub supertraits: Punctuated<TypeParamBound, Token![+]>,
+    pub(crate) supertraits: Punctuated<TypeParamBound, Token![+]>,
     /// The doc comment.
-    pub docs: String,
+    pub(crate) docs: String,
     /// The wire prefix; empty without one.
-    pub prefix: String,
+    pub(crate) prefix: String,
     /// Which changes `schema check` allows.
-    pub compat: Compat,
+    pub(crate) compat: Compat,
     /// Whether only other parts of the same system call the service, and not its users.
-    pub is_internal: bool,
+    pub(crate) is_internal: bool,
     /// Whether the methods work on a state that every node of a cluster keeps.
-    pub is_replicated: bool,
+    pub(crate) is_replicated: bool,
     /// Wire names that must not be used again.
-    pub reserved: Vec<WireName>,
+    pub(crate) reserved: Vec<WireName>,
     /// The methods without errors, in the order of the trait. The streams of a replicated service follow them.
-    pub methods: Vec<Method>,
+    pub(crate) methods: Vec<Method>,
     /// The methods with errors. They stay in the trait as they are written, and the stub and the mock implement them
     /// without a real body, so that the compiler reports no second error.
-    pub broken: Vec<TraitItemFn>,
+    pub(crate) broken: Vec<TraitItemFn>,
     /// The names of the generated items.
-    pub names: Names,
-}
-
-/// What a trait declares beyond the fields of [`Service`], which is public and cannot get more.
-#[derive(Debug)]
-pub(crate) struct Extensions {
+    pub(crate) names: Names,
     /// The newest version whose rules the methods have.
     pub(crate) version: u32,
     /// The oldest version whose rules they still have.
@@ -67,8 +62,6 @@ pub(crate) struct Extensions {
     pub(crate) context: Option<Ident>,
     /// Whether any method has the option `timer`, even one with an error.
     pub(crate) has_timers: bool,
-    /// The wire names of the methods that only timers call. The `then` of a task is one of them.
-    pub(crate) timers: Vec<String>,
     /// Whether any method has the option `task`, even one with an error.
     pub(crate) has_tasks: bool,
     pub(crate) tasks: Vec<Task>,
@@ -76,19 +69,11 @@ pub(crate) struct Extensions {
     pub(crate) broken_tasks: Vec<TraitItemFn>,
     /// The method that runs when the version rises.
     pub(crate) upgrade: Option<Upgrade>,
-    /// The wire names of the commands that stay allowed when space is short.
-    pub(crate) freeing: Vec<String>,
-    /// The wire names of the methods with the option `err_is_reply`.
-    pub(crate) err_replies: Vec<String>,
-    /// The tools by their [`Method::index`], each with whether it is opt-in.
-    pub(crate) tools: Vec<(usize, bool)>,
     /// Which arguments a server refuses although they fit their types.
     pub(crate) argument_checks: ArgumentChecks,
     pub(crate) grpc: Grpc,
     /// Further traits that the generated structs of arguments derive.
     pub(crate) derives: Vec<Path>,
-    /// The options and the signature of each method as they are written, by its [`Method::index`].
-    pub(crate) written: Vec<(usize, TraitItemFn)>,
 }
 
 /// A method with `#[rpc(task)]`. It is among the methods of the service, as if it took `&self`.
@@ -116,8 +101,6 @@ pub(crate) struct TaskOptions {
 pub(crate) struct Grpc {
     pub(crate) name: Option<LitStr>,
     pub(crate) numbers: Option<LitStr>,
-    /// The wire names of the methods that have names of their own, with those.
-    pub(crate) method_names: Vec<(String, LitStr)>,
     /// The options of the `.proto` file, with their values.
     pub(crate) file_options: Vec<(String, String)>,
 }
@@ -130,7 +113,7 @@ pub(crate) struct ArgumentChecks {
     pub(crate) validates: bool,
 }
 
-impl Extensions {
+impl Service {
     /// The crate from which a stub takes its cluster client. Both have it under the same paths.
     pub(crate) fn client_crate(&self) -> Path {
         match self.node_feature {
@@ -144,26 +127,14 @@ impl Extensions {
         self.node_feature.as_ref().map(|feature| syn::parse_quote!(#[cfg(feature = #feature)]))
     }
 
-    /// Whether the service has options that its descriptor has no fields for, and so needs the generated function
-    /// `extensions`.
-    pub(crate) fn extend_the_descriptor(&self, service: &Service) -> bool {
-        let has_protocols =
-            self.grpc.name.is_some() || service.methods.iter().any(|method| method.input_item().is_some());
-        let has_state =
-            self.state.is_some() || !self.timers.is_empty() || self.has_tasks || self.keep_keys_seconds.is_some();
-        let has_rules = self.version > 1 || self.atomic_since.is_some();
-        has_rules || has_state || has_protocols || !self.tools.is_empty()
+    /// The wire names of the methods that have names of their own in gRPC, with those.
+    pub(crate) fn grpc_method_names(&self) -> impl Iterator<Item = (&String, &LitStr)> {
+        self.methods.iter().filter_map(|method| Some((&method.wire_name.text, method.grpc_name.as_ref()?)))
     }
 
-    /// If the method is a tool, whether it is opt-in. Methods with different `#[cfg]`s can share a name.
-    pub(crate) fn tool(&self, method: &Method) -> Option<bool> {
-        // A `Literal` can only be compared as text.
-        let (_, is_opt_in) = self.tools.iter().find(|(index, _)| index.to_string() == method.index.to_string())?;
-        Some(*is_opt_in)
-    }
-
+    /// Whether only timers call the method. The `then` of a task is such a method.
     pub(crate) fn is_timer(&self, method: &Method) -> bool {
-        self.timers.contains(&method.wire_name.text)
+        method.has_timer_option || self.is_then(method)
     }
 
     pub(crate) fn task(&self, method: &Method) -> Option<&Task> {
@@ -191,103 +162,117 @@ pub(crate) struct Upgrade {
 
 /// One method.
 #[derive(Clone, Debug)]
-pub struct Method {
+pub(crate) struct Method {
     /// The position among all methods of the trait, by which the generated code identifies the types of the method.
-    pub index: Literal,
+    pub(crate) index: Literal,
     /// The method as it is written, without `#[rpc(..)]`.
-    pub item: TraitItemFn,
+    pub(crate) item: TraitItemFn,
     /// Its `#[cfg]`s, which go on everything generated for it.
-    pub cfgs: Vec<Attribute>,
+    pub(crate) cfgs: Vec<Attribute>,
     /// The doc comment.
-    pub docs: String,
+    pub(crate) docs: String,
     /// The name of its descriptor, a constant of the stub: `APPEND_ENTRIES`.
-    pub constant: Ident,
+    pub(crate) constant: Ident,
     /// The name on the wire, prefix included.
-    pub wire_name: WireName,
+    pub(crate) wire_name: WireName,
     /// Further names on the wire.
-    pub aliases: Vec<WireName>,
+    pub(crate) aliases: Vec<WireName>,
     /// Whether clients may repeat calls.
-    pub idempotency: Idempotency,
+    pub(crate) idempotency: Idempotency,
     /// The default timeout of a call.
-    pub timeout_ms: Option<u64>,
+    pub(crate) timeout_ms: Option<u64>,
     /// How many times a client repeats a failed call.
-    pub retries: Option<u32>,
+    pub(crate) retries: Option<u32>,
     /// How long a client waits before it sends a second copy of a call.
-    pub hedge_ms: Option<u64>,
+    pub(crate) hedge_ms: Option<u64>,
     /// Whether the handler continues after its caller has disconnected.
-    pub detach: bool,
+    pub(crate) detach: bool,
     /// Whether a busy server still accepts calls.
-    pub urgent: bool,
+    pub(crate) urgent: bool,
     /// Why the method is deprecated, and what replaces it.
-    pub deprecated: Option<String>,
+    pub(crate) deprecated: Option<String>,
     /// The parameters after `&self`.
-    pub parameters: ParameterList,
+    pub(crate) parameters: ParameterList,
     /// The `T` of `RpcResult<T>` or of `RpcResult<RpcStream<T>>`.
-    pub reply: Type,
+    pub(crate) reply: Type,
     /// How the reply is sent as a stream; `None` if it is a single message.
-    pub stream: Option<Stream>,
+    pub(crate) stream: Option<Stream>,
     /// The `E` of `Result<T, E>`, unless it is `RpcError`.
-    pub error: Option<Type>,
+    pub(crate) error: Option<Type>,
     /// Whether the method returns its reply alone, and not a result. Only methods of replicated services can.
-    pub is_infallible: bool,
+    pub(crate) is_infallible: bool,
+    /// Whether it has the option `timer`.
+    pub(crate) has_timer_option: bool,
+    /// Whether the service also streams the answers of this query.
+    pub(crate) is_live: bool,
+    /// Whether this command stays allowed when space is short.
+    pub(crate) frees_space: bool,
+    /// The option `err_is_reply`.
+    pub(crate) err_is_reply: bool,
+    /// The option `tool`.
+    pub(crate) tool: Option<ToolOffer>,
+    /// The option `grpc`.
+    pub(crate) grpc_name: Option<LitStr>,
+    /// Its options and its signature as they are written. `None` for a method that the macro adds.
+    pub(crate) written: Option<TraitItemFn>,
 }
 
 /// A reply that is a stream.
 #[derive(Clone, Debug)]
-pub struct Stream {
+pub(crate) struct Stream {
     /// How a client continues after a broken connection.
-    pub resume: Option<ResumeFields>,
+    pub(crate) resume: Option<ResumeFields>,
     /// The longest silence of the server.
-    pub heartbeat_ms: u64,
+    pub(crate) heartbeat_ms: u64,
 }
 
 /// `resume(argument = item)`.
 #[derive(Clone, Debug)]
-pub struct ResumeFields {
+pub(crate) struct ResumeFields {
     /// The parameter, or field of the message, that takes the position of the last item.
-    pub argument: Ident,
+    pub(crate) argument: Ident,
     /// The field of an item that has it.
-    pub item: Ident,
+    pub(crate) item: Ident,
 }
 
 /// The parameters after `&self`, and how they become one JSON value.
 #[derive(Clone, Debug)]
-pub struct ParameterList {
+pub(crate) struct ParameterList {
     /// The parameters in order.
-    pub list: Vec<Parameter>,
+    pub(crate) list: Vec<Parameter>,
     /// Whether they follow an `&ApplyContext`, which only methods of replicated services can take.
-    pub has_context: bool,
+    pub(crate) has_context: bool,
     /// The name of the struct that has them as its fields, such as `KvPutArgs`. `None` if the only parameter is the
     /// message itself.
-    pub arguments: Option<Ident>,
+    pub(crate) arguments: Option<Ident>,
 }
 
 /// One parameter.
 #[derive(Clone, Debug)]
-pub struct Parameter {
+pub(crate) struct Parameter {
     /// Its `mut`, which only a default body can have.
-    pub mutability: Option<Token![mut]>,
+    pub(crate) mutability: Option<Token![mut]>,
     /// Its name.
-    pub ident: Ident,
+    pub(crate) ident: Ident,
     /// Its type in the message.
-    pub ty: Type,
+    pub(crate) ty: Type,
     /// Its type in the trait. Only methods of replicated services can borrow parameters.
-    pub written: Type,
+    pub(crate) written: Type,
     /// The doc comment.
-    pub docs: String,
+    pub(crate) docs: String,
     /// The name of the field on the wire, if it is not that of the parameter.
-    pub name: Option<String>,
+    pub(crate) name: Option<String>,
     /// What the parameter is if a caller omits it.
-    pub default: Option<ParameterDefault>,
+    pub(crate) default: Option<ParameterDefault>,
     /// A function that refuses values which the type allows. Only methods of replicated services have one.
-    pub check: Option<Expr>,
+    pub(crate) check: Option<Expr>,
     /// The attributes `#[schemars(..)]` of the field.
-    pub schema: Vec<Attribute>,
+    pub(crate) schema: Vec<Attribute>,
 }
 
 /// The value of a parameter that a caller omits.
 #[derive(Clone, Debug)]
-pub enum ParameterDefault {
+pub(crate) enum ParameterDefault {
     /// The default of its type.
     OfType,
     /// A value of its own.
@@ -296,23 +281,23 @@ pub enum ParameterDefault {
 
 impl Parameter {
     /// The name of the field on the wire.
-    pub fn wire_name(&self) -> String {
+    pub(crate) fn wire_name(&self) -> String {
         self.name.clone().unwrap_or_else(|| self.ident.unraw().to_string())
     }
 }
 
 /// A whole name on the wire, and its place in the source.
 #[derive(Clone, Debug)]
-pub struct WireName {
+pub(crate) struct WireName {
     /// The name.
-    pub text: String,
+    pub(crate) text: String,
     /// The place.
-    pub span: Span,
+    pub(crate) span: Span,
 }
 
 impl Method {
     /// The method's name.
-    pub fn ident(&self) -> &Ident {
+    pub(crate) fn ident(&self) -> &Ident {
         &self.item.sig.ident
     }
 
@@ -322,7 +307,7 @@ impl Method {
     }
 
     /// The wire name and the aliases.
-    pub fn wire_names(&self) -> impl Iterator<Item = &WireName> {
+    pub(crate) fn wire_names(&self) -> impl Iterator<Item = &WireName> {
         std::iter::once(&self.wire_name).chain(&self.aliases)
     }
 }

@@ -8,23 +8,23 @@ use syn::{Ident, Path};
 /// The names of the items that are generated for a trait. They have the span of the trait's name, so that the compiler
 /// reports clashes there.
 #[derive(Debug)]
-pub struct Names {
+pub(crate) struct Names {
     /// The trait's name without `r#`.
-    pub service: String,
+    pub(crate) service: String,
     /// The descriptor: `KV_SERVICE`.
-    pub descriptor: Ident,
+    pub(crate) descriptor: Ident,
     /// The server adapter: `KvServer`.
-    pub server: Ident,
+    pub(crate) server: Ident,
     /// The client stub: `KvStub`.
-    pub stub: Ident,
+    pub(crate) stub: Ident,
     /// The mock: `KvMock`.
-    pub mock: Ident,
+    pub(crate) mock: Ident,
     /// The type that carries the types of the methods: `__KvMethods`. Users may well have a `KvMethods` of their own.
-    pub methods: Ident,
+    pub(crate) methods: Ident,
     /// The methods of a replicated service over its state: `KvCalls`.
-    pub calls: Ident,
+    pub(crate) calls: Ident,
     /// A node of a replicated service: `KvReplica`.
-    pub replica: Ident,
+    pub(crate) replica: Ident,
 }
 
 impl Names {

@@ -12,14 +12,12 @@ mod upgrade;
 
 use proc_macro2::{Span, TokenStream};
 use quote::{ToTokens, quote};
-use syn::{
-    Attribute, Ident, ImplItem, Item, ItemImpl, ItemTrait, Path, TraitItem, TraitItemFn, TypeParamBound, parse_quote,
-};
+use syn::{Attribute, Ident, ImplItem, Item, ItemImpl, ItemTrait, Path, TraitItem, TypeParamBound, parse_quote};
 
-use super::attributes::{ServiceAttributes, VersionAttributes, conditional, has_option, is_rpc, text_value};
+use super::attributes::{ServiceAttributes, conditional, has_option, is_rpc, text_value};
 use super::cfg::cfgs;
 use super::diagnostics::Diagnostics;
-use super::model::{Extensions, Method, Names, Service};
+use super::model::{Method, Names, Service};
 use super::names::{self, is_named};
 use super::rustdoc::written_form;
 use super::validate::validate;
@@ -48,7 +46,7 @@ pub(super) enum Style {
 /// What an annotated item is.
 pub(super) enum Parsed {
     /// A service.
-    Service(Box<Service>, Box<Extensions>),
+    Service(Box<Service>),
     /// A trait that can only be emitted as it is, and the path of the runtime.
     TraitOnly(Box<ItemTrait>, Path),
     /// A trait with a `#[cfg]` below `#[service]`, which the compiler has not evaluated yet.
@@ -128,158 +126,138 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
     if style == Style::Async {
         check_supertraits(&mut item, diagnostics);
     }
-    let mut extensions = extensions_of(attributes.versions, style, diagnostics);
-    extensions.argument_checks = attributes.argument_checks;
-    extensions.grpc = attributes.grpc;
-    extensions.derives = attributes.derives;
-    let context = note_effects(&item, style, &mut extensions);
-    let owner = Owner { name: &item.ident, prefix: &attributes.prefix, style, context: context.as_ref() };
+    let rename_all = attributes.rename_all;
+    let mut service = without_methods(&item, attributes, diagnostics);
+    note_effects(&item, &mut service);
+    let prefix = service.prefix.clone();
+    let context = service.context.clone();
+    let owner = Owner { name: &item.ident, prefix: &prefix, style, context: context.as_ref() };
     // This also runs for a trait of an invalid shape: it removes the `#[rpc]` attributes, which the compiler would
     // report as unknown.
-    let Members { mut methods, mut broken, live, mut upgrade } =
-        parse_members(&mut item.items, owner, &mut extensions, diagnostics);
+    let mut upgrade = parse_members(&mut item.items, owner, &mut service, diagnostics);
     if !has_valid_shape {
-        return Parsed::TraitOnly(Box::new(item), attributes.runtime);
+        return Parsed::TraitOnly(Box::new(item), service.runtime);
     }
     // The stream of events is added later, so its parameter has the same name in every service.
-    if let Some(case) = attributes.rename_all {
-        methods.iter_mut().for_each(|method| case.rename_parameters(method, diagnostics));
+    if let Some(case) = rename_all {
+        service.methods.iter_mut().for_each(|method| case.rename_parameters(method, diagnostics));
     }
-    task::link_thens(&item.ident, &mut methods, &broken, &mut extensions, diagnostics);
-    let first_free_index = item.items.len();
-    // Reports a service that has only timers, tasks or an upgrade method.
-    check_callable(&item, &extensions, upgrade.found.is_some(), diagnostics);
-    if extensions.grpc.name.is_none() {
-        for (_, name) in &extensions.grpc.method_names {
+    task::link_thens(&mut service, diagnostics);
+    service.upgrade = upgrade.found;
+    check_callable(&item, &service, diagnostics);
+    if service.grpc.name.is_none() {
+        for (_, name) in service.grpc_method_names() {
             diagnostics.report(name, "this is for gRPC: add `grpc = \"shop.v1\"` to the service");
         }
     }
-    broken.append(&mut upgrade.broken);
+    service.broken.append(&mut upgrade.broken);
+    // Reports names that clash or are reserved, and takes the methods that clash out of `service.methods`.
+    validate(&mut service, diagnostics);
+    // Events and live queries become further methods, whose indexes follow those of the trait's members.
+    followed::add_streams(&mut service, item.items.len(), diagnostics);
+    Parsed::Service(Box::new(service))
+}
+
+/// The model of a trait with its options, but without its members. Reports an option that only a replicated service
+/// can have.
+fn without_methods(item: &ItemTrait, attributes: ServiceAttributes, diagnostics: &mut Diagnostics) -> Service {
     let mut service = Service {
         names: Names::new(&item.ident),
         docs: docs(&item.attrs),
         runtime: attributes.runtime,
-        attributes: item.attrs,
-        visibility: item.vis,
-        ident: item.ident,
-        supertraits: item.supertraits,
+        attributes: item.attrs.clone(),
+        visibility: item.vis.clone(),
+        ident: item.ident.clone(),
+        supertraits: item.supertraits.clone(),
         prefix: attributes.prefix,
         compat: attributes.compat,
         is_internal: attributes.is_internal,
         is_replicated: attributes.is_replicated,
         reserved: attributes.reserved,
-        methods,
-        broken,
+        argument_checks: attributes.argument_checks,
+        grpc: attributes.grpc,
+        derives: attributes.derives,
+        version: 1,
+        oldest: 1,
+        atomic_since: None,
+        state: None,
+        events: None,
+        keep_keys_seconds: None,
+        node_feature: None,
+        context: None,
+        has_timers: false,
+        has_tasks: false,
+        methods: Vec::new(),
+        broken: Vec::new(),
+        tasks: Vec::new(),
+        broken_tasks: Vec::new(),
+        upgrade: None,
     };
-    // Reports names that clash or are reserved, and takes the methods that clash out of `service.methods`.
-    validate(&mut service, diagnostics);
-    // Events and live queries become further methods, whose indexes follow those of the trait's members.
-    followed::add_streams(&mut service, &extensions, &live, first_free_index, diagnostics);
-    extensions.upgrade = upgrade.found;
-    extensions.context = context;
-    Parsed::Service(Box::new(service), Box::new(extensions))
+    if service.is_replicated {
+        attributes.versions.apply_to(&mut service, diagnostics);
+    } else if let Some(option) = attributes.versions.any() {
+        let message = format_args!("`{option}` is for replicated services: add `replicated`, or remove it");
+        diagnostics.report(option, message);
+    }
+    service
 }
 
-/// Notes whether a trait has timers and tasks. Returns the name of its typed context, such as `JobsContext`, if its
-/// commands have effects.
-fn note_effects(item: &ItemTrait, style: Style, extensions: &mut Extensions) -> Option<Ident> {
+/// Notes whether a trait has timers and tasks, and names its typed context, such as `JobsContext`, if its commands have
+/// effects.
+fn note_effects(item: &ItemTrait, service: &mut Service) {
+    let is_replicated = service.is_replicated;
     let has_any = |option| {
         let has_it = |member: &TraitItem| matches!(member, TraitItem::Fn(method) if has_option(&method.attrs, option));
-        style == Style::Replicated && item.items.iter().any(has_it)
+        is_replicated && item.items.iter().any(has_it)
     };
-    extensions.has_timers = has_any("timer");
-    extensions.has_tasks = has_any("task");
-    let has_effects = extensions.has_timers || extensions.has_tasks || extensions.events.is_some();
-    has_effects.then(|| names::context(&item.ident))
+    service.has_timers = has_any("timer");
+    service.has_tasks = has_any("task");
+    let has_effects = service.has_timers || service.has_tasks || service.events.is_some();
+    service.context = has_effects.then(|| names::context(&item.ident));
 }
 
-/// The methods of a trait, sorted by what becomes of them.
-#[derive(Default)]
-struct Members {
-    methods: Vec<Method>,
-    /// The methods whose signatures have errors.
-    broken: Vec<TraitItemFn>,
-    /// The names of the queries with the option `live`.
-    live: Vec<Ident>,
-    upgrade: UpgradeSearch,
-}
-
-/// Parses the methods of a trait. Their options that [`Method`] has no fields for go into `extensions`.
+/// Adds the methods of a trait to `service`, except its upgrade method, which is not an RPC and is returned.
 fn parse_members(
     items: &mut [TraitItem],
     owner: Owner<'_>,
-    extensions: &mut Extensions,
+    service: &mut Service,
     diagnostics: &mut Diagnostics,
-) -> Members {
-    let mut members = Members::default();
+) -> UpgradeSearch {
+    let mut upgrade = UpgradeSearch::default();
     for (index, item) in items.iter_mut().enumerate() {
         let TraitItem::Fn(item) = item else { continue };
-        // An upgrade method is not an RPC. `take` checks it, and keeps it in `members.upgrade`.
-        let is_upgrade = members.upgrade.take(item, owner, diagnostics);
+        let is_upgrade = upgrade.take(item, owner, diagnostics);
         if is_upgrade {
             continue;
         }
         // Parsing removes the options, so this comes first.
-        let written = written_form(item);
+        let written = Some(written_form(item));
         if has_option(&item.attrs, "task") {
-            members.methods.extend(task::parse(index, item, owner, extensions, diagnostics));
-            extensions.written.push((index, written));
+            if let Some(method) = task::parse(index, item, owner, service, diagnostics) {
+                service.methods.push(Method { written, ..method });
+            }
             continue;
         }
-        let Some((method, flags)) = method::parse_member(index, item, owner, diagnostics) else {
-            members.broken.push(item.clone());
-            continue;
-        };
-        extensions.written.push((index, written));
-        let wire_name = &method.wire_name.text;
-        if flags.frees_space {
-            extensions.freeing.push(wire_name.clone());
+        match method::parse_member(index, item, owner, diagnostics) {
+            Some(method) => service.methods.push(Method { written, ..method }),
+            None => service.broken.push(item.clone()),
         }
-        if flags.err_is_reply {
-            extensions.err_replies.push(wire_name.clone());
-        }
-        if flags.is_timer {
-            extensions.timers.push(wire_name.clone());
-        }
-        if let Some(is_opt_in) = flags.tool {
-            extensions.tools.push((index, is_opt_in));
-        }
-        if flags.is_live {
-            members.live.push(method.ident().clone());
-        }
-        if let Some(grpc_name) = flags.grpc {
-            extensions.grpc.method_names.push((wire_name.clone(), grpc_name));
-        }
-        members.methods.push(method);
     }
-    members
+    upgrade
 }
 
 /// Reports a service whose methods are all for timers, tasks or upgrades.
-fn check_callable(item: &ItemTrait, extensions: &Extensions, has_upgrade: bool, diagnostics: &mut Diagnostics) {
+fn check_callable(item: &ItemTrait, service: &Service, diagnostics: &mut Diagnostics) {
     let name = &item.ident;
     let members = item.items.len();
-    let run_by_node = extensions.timers.len() + extensions.tasks.len();
+    let has_upgrade = service.upgrade.is_some();
+    let run_by_node = service.methods.iter().filter(|method| service.is_run_by_node(method)).count();
     if has_upgrade && members == 1 {
         let message = format_args!("the service `{name}` has only an upgrade method: add a command or a query");
         diagnostics.report(name, message);
     } else if run_by_node > 0 && run_by_node + usize::from(has_upgrade) == members {
         diagnostics.report(name, format_args!("no client can call the service `{name}`: add a command or a query"));
     }
-}
-
-/// The values of the options that only a replicated service has. Reports one of them if another service has any.
-fn extensions_of(options: VersionAttributes, style: Style, diagnostics: &mut Diagnostics) -> Extensions {
-    if style == Style::Async
-        && let Some(option) = options.any()
-    {
-        let message = format_args!("`{option}` is for replicated services: add `replicated`, or remove it");
-        diagnostics.report(option, message);
-        // One error is enough, so errors in the values are dropped. So is `events`, which would add a stream that only
-        // a replicated service can have.
-        return Extensions { events: None, ..options.into_extensions(&mut Diagnostics::default()) };
-    }
-    options.into_extensions(diagnostics)
 }
 
 /// Reports and removes attributes that do not belong on the trait.
@@ -387,4 +365,21 @@ pub(super) fn docs(attributes: &[Attribute]) -> String {
     let lines = texts.iter().flat_map(|text| text.split('\n'));
     let lines: Vec<&str> = lines.map(|line| line.strip_prefix(' ').unwrap_or(line)).collect();
     lines.join("\n").trim().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    #[test]
+    fn rename_all_reaches_timers_and_live_queries_but_not_events() {
+        let attribute = r#"replicated, events = u8, rename_all = "PascalCase""#;
+        let item = "trait Jobs {
+            #[rpc(timer)] fn expire(&mut self, job_id: u64);
+            #[rpc(live)] fn count(&self, queue_name: &str) -> u64;
+        }";
+        let service = crate::codegen::parse(attribute.parse().unwrap(), item.parse().unwrap()).unwrap();
+        let names: Vec<_> = service.methods.iter().map(|method| method.parameters.list[0].wire_name()).collect();
+        assert_eq!(names, ["JobId", "QueueName", "QueueName", "after"]);
+    }
 }

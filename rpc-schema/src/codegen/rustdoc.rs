@@ -5,7 +5,7 @@ use quote::quote;
 use syn::{FnArg, TraitItemFn, parse_quote};
 
 use super::attributes::is_rpc;
-use super::model::{Extensions, Service};
+use super::model::Service;
 use super::print::pretty;
 
 /// A method without its body, and with no attributes but `#[rpc]`.
@@ -21,11 +21,9 @@ pub(super) fn written_form(item: &TraitItemFn) -> TraitItemFn {
 }
 
 /// Appends to the docs of each written method. Descriptions for callers take only plain `#[doc]`s, so they lack this.
-pub(super) fn annotate(service: &mut Service, extensions: &Extensions) {
+pub(super) fn annotate(service: &mut Service) {
     for method in &mut service.methods {
-        // A `Literal` can only be compared as text.
-        let index = method.index.to_string();
-        let Some((_, written)) = extensions.written.iter().find(|(at, _)| at.to_string() == index) else { continue };
+        let Some(written) = &method.written else { continue };
         let docs = format!("\nWire name: `{}`.\n\n```\n{}\n```", method.wire_name.text, source_text(written));
         // The signature alone is not a program, so it must not become a doctest.
         method.item.attrs.push(parse_quote!(#[cfg_attr(all(doc, not(doctest)), doc = #docs)]));

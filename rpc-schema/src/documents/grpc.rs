@@ -52,7 +52,7 @@ impl Catalogue {
     pub fn stale_numbers(&self) -> Result<Vec<(PathBuf, String)>, SchemaError> {
         let mut files: BTreeMap<PathBuf, NumbersFile> = BTreeMap::new();
         for service in self.services() {
-            let Some((name, text)) = service.extensions().grpc().and_then(|options| options.numbers) else { continue };
+            let Some((name, text)) = service.grpc.and_then(|options| options.numbers) else { continue };
             // Building the table parses the file too. It comes first, so that the error for an invalid file also names
             // the service.
             let table = Table::new(service)?;
@@ -78,7 +78,7 @@ impl Catalogue {
     pub(crate) fn recorded_protocols(&self) -> BTreeMap<String, serde_json::Value> {
         let mut recorded = BTreeMap::new();
         for service in self.services() {
-            let streams = service.methods.iter().filter(|method| self.takes_stream(method));
+            let streams = service.methods.iter().filter(|method| method.takes_stream);
             let protocols = Protocols {
                 client_streams: streams.map(|method| method.name.to_owned()).collect(),
                 // Servers and the schema commands report an invalid table.

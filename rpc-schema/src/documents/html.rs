@@ -101,7 +101,7 @@ impl Catalogue {
         };
         let token = if self.info.token() == Token::None { String::new() } else { [TOKEN_NOTE, TOKEN_FIELD].concat() };
         let documents = self.html_documents();
-        let has_grpc = self.services().iter().any(|service| service.extensions().grpc().is_some());
+        let has_grpc = self.services().iter().any(|service| service.grpc.is_some());
         let grpc = if has_grpc { " Methods with a gRPC name also take gRPC, gRPC-Web and Connect calls." } else { "" };
         let tools = if self.offered_tools.is_empty() { String::new() } else { tools_address() };
         format!(
@@ -130,7 +130,7 @@ impl Catalogue {
                     link(class, &method_anchor(method.name), method.name)
                 })
                 .collect();
-            if service.extensions().state().is_some() {
+            if service.state.is_some() {
                 methods += &link("mono", &format!("state-{}", self.service_name(service)), "State");
             }
             let name = escape(&self.service_name(service));

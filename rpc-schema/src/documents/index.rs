@@ -54,7 +54,7 @@ impl Catalogue {
             "reply": self.link(&messages.reply),
             "error": messages.error.as_ref().map(|error| self.link(error)),
         });
-        if self.takes_stream(method) {
+        if method.takes_stream {
             described["client_stream"] = json!(true);
         }
         if let Some(name) = self.tool_name(method) {
@@ -62,7 +62,7 @@ impl Catalogue {
         }
         if service.is_replicated && !method.is_read_only() {
             // A command takes idempotency keys. This is how long they are remembered.
-            described["keep_keys_s"] = json!(service.extensions().keep_keys().as_secs());
+            described["keep_keys_s"] = json!(service.keep_keys.as_secs());
         }
         described
     }

@@ -11,7 +11,7 @@ pub(super) fn takes_key(service: &ServiceDescriptor, method: &MethodDescriptor) 
 
 /// How long the keys of `method` are kept, in seconds, if it takes any.
 pub(super) fn keep_seconds(service: &ServiceDescriptor, method: &MethodDescriptor) -> Option<u64> {
-    takes_key(service, method).then(|| service.extensions().keep_keys().as_secs())
+    takes_key(service, method).then(|| service.keep_keys.as_secs())
 }
 
 /// A paragraph for callers by HTTP, if the service has commands.
@@ -40,7 +40,7 @@ fn note(service: &ServiceDescriptor, carrier: &str, names: KeyNames) -> Option<S
         return None;
     }
     let KeyNames { key, replayed, lifetime } = names;
-    let kept = in_words(service.extensions().keep_keys());
+    let kept = in_words(service.keep_keys);
     Some(format!(
         "To retry a method that changes state safely, send the {carrier} `{key}` (1 to 255 bytes).\n\
          Calls with the same key run once, and a repetition gets the first reply with `{replayed}: true`.\n\

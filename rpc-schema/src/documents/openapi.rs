@@ -63,7 +63,7 @@ impl Catalogue {
     /// - The timeout header is described in words and not as a parameter. Tools that try out parameters would report
     ///   that the server fails with a timeout of 0.
     pub fn openapi(&self) -> Value {
-        let has_streams = self.methods().any(|(_, method)| method.is_stream() || self.takes_stream(method));
+        let has_streams = self.methods().any(|(_, method)| method.is_stream() || method.takes_stream);
         self.openapi_document(if has_streams { Version::V3_2 } else { Version::V3_1 })
     }
 
@@ -118,7 +118,7 @@ impl Catalogue {
         let fields = self.fields(&messages.arguments);
         let has_arguments = fields.is_none_or(|fields| fields.is_open || !fields.properties.is_empty());
         let mut body = json!({ "required": is_required, "content": self.openapi_content(&messages.arguments) });
-        if self.takes_stream(method) {
+        if method.takes_stream {
             body["description"] = json!("One item as `application/json`, or one on each line as `application/jsonl`.");
             if version == Version::V3_2 {
                 let item = body["content"]["application/json"]["schema"].clone();
@@ -150,10 +150,10 @@ impl Catalogue {
             "x-aliases": (!method.aliases.is_empty()).then_some(method.aliases),
             "x-error-codes": error_codes(method),
             "x-stream": method.stream.map(stream),
-            "x-client-stream": self.takes_stream(method).then_some(true),
+            "x-client-stream": method.takes_stream.then_some(true),
             "x-keep-keys-seconds": keep_seconds,
             "parameters": keep_seconds.map(keys::parameters),
-            "requestBody": (has_arguments || self.takes_stream(method)).then_some(body),
+            "requestBody": (has_arguments || method.takes_stream).then_some(body),
             "responses": responses,
         }))
     }

@@ -82,7 +82,7 @@ impl Catalogue {
             "x-keep-keys-seconds": keys::keep_seconds(service, method),
             "x-timeout-ms": method.timeout_ms,
             "x-stream": method.stream.map(stream),
-            "x-client-stream": self.takes_stream(method).then_some(true),
+            "x-client-stream": method.takes_stream.then_some(true),
             "x-aliases": (!method.aliases.is_empty()).then_some(method.aliases),
             "x-error-codes": error_codes(method),
             "x-error": messages.error.as_ref().map(|error| to_draft07(&error.schema)),

@@ -15,7 +15,7 @@ pub(crate) struct StateTypes(Definitions);
 impl StateTypes {
     /// `None` if the service does not name its state.
     pub(crate) fn new(service: &ServiceDescriptor) -> Option<Self> {
-        let schema_of_state = service.extensions().state()?;
+        let schema_of_state = service.state?;
         let mut settings = SchemaSettings::draft2020_12();
         // People see a state as its types write it.
         settings.contract = Contract::Serialize;

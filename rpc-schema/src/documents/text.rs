@@ -135,7 +135,7 @@ impl Catalogue {
     /// The method as one line, such as `put(key: string, version: integer) -> PutReply`.
     fn signature(&self, method: &MethodDescriptor) -> String {
         let messages = self.messages(method);
-        let parameters = if self.takes_stream(method) {
+        let parameters = if method.takes_stream {
             format!("stream of {}", self.message_type(&messages.arguments))
         } else {
             self.parameter_list(&messages.arguments)
@@ -163,7 +163,7 @@ impl Catalogue {
 
     /// What the schema of the arguments describes.
     pub(crate) fn arguments_title(&self, method: &MethodDescriptor) -> &'static str {
-        if self.takes_stream(method) { "Arguments, item by item" } else { "Arguments" }
+        if method.takes_stream { "Arguments, item by item" } else { "Arguments" }
     }
 }
 

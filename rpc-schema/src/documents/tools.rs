@@ -83,7 +83,7 @@ impl Catalogue {
             let description = format!(
                 "Makes retries safe: for {}, calls with the same key run only once. Choose a new random key for each \
                  new action.",
-                in_words(service.extensions().keep_keys())
+                in_words(service.keep_keys)
             );
             input["properties"][Tool::KEY] =
                 json!({ "type": "string", "minLength": 1, "maxLength": 255, "description": description });

@@ -79,7 +79,7 @@ impl Catalogue {
         for (service, field) in self.services().iter().zip(self.service_fields()) {
             for (method, name) in service.methods.iter().zip(method_names(service)) {
                 let message = literal(&self.example_arguments(method), &TYPESCRIPT);
-                let argument = if self.takes_stream(method) { format!("[{message}]") } else { message };
+                let argument = if method.takes_stream { format!("[{message}]") } else { message };
                 calls.insert(method.name, format!("client.{field}.{name}({argument})"));
             }
         }
@@ -157,12 +157,12 @@ impl Catalogue {
         let default = if may_be_left_out { " = {}" } else { "" };
         let comment = comment_lines(&docs, "  ");
         let facts = transport_facts(service, method);
-        let parameter = if self.takes_stream(method) {
+        let parameter = if method.takes_stream {
             format!("items: Iterable<{arguments}> | AsyncIterable<{arguments}>")
         } else {
             format!("args: {arguments}{default}")
         };
-        let sent = if self.takes_stream(method) { "new JsonLines(items)" } else { "args" };
+        let sent = if method.takes_stream { "new JsonLines(items)" } else { "args" };
         let signature = format!("{name}({parameter}, options?: CallOptions)");
         let passed = format!("{}, {sent}, facts, options", serde_json::Value::from(method.name));
         if method.is_stream() {

@@ -11,7 +11,6 @@ mod diff;
 mod documents;
 mod examples;
 mod expand;
-mod extensions;
 mod index;
 mod keys;
 mod pages;

@@ -105,7 +105,7 @@ impl Search<'_> {
         is_plausible: bool,
     ) -> Result<Request, Stop> {
         let document = self.runner.contract.arguments(method);
-        let sends_stream = self.runner.contract.takes_stream(method);
+        let sends_stream = method.takes_stream;
         let mut message = || {
             if is_plausible {
                 draft.generator.plausible_value(document, method.name)

@@ -4,18 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 use serde_json::Value;
-use traitwire_schema::{ArgumentRules, MethodDescriptor};
+use traitwire_schema::{ArgumentRules, MessageDecoder, MethodDescriptor};
 
-use crate::json::slot;
 use crate::sync::RwLock;
-
-/// Decodes JSON as the type of a message, and encodes that again. `None` if it does not fit.
-pub(crate) type Rewrite = fn(&str) -> Option<String>;
 
 pub(super) struct Rules {
     pub(super) schema: ArgumentRules,
-    /// `None` if the descriptor was written by hand.
-    rewrite: Option<Rewrite>,
+    decoder: MessageDecoder,
 }
 
 /// The rules of a method. They are derived once, and found again by the address of its descriptor.
@@ -25,7 +20,7 @@ pub(super) fn rules(method: &'static MethodDescriptor) -> Arc<Rules> {
     if let Some(rules) = ALL.read().get(&address) {
         return Arc::clone(rules);
     }
-    let rules = Arc::new(Rules { schema: ArgumentRules::new(method), rewrite: slot::take(method.arguments) });
+    let rules = Arc::new(Rules { schema: ArgumentRules::new(method), decoder: method.arguments_decoder });
     ALL.write().insert(address, Arc::clone(&rules));
     rules
 }
@@ -34,7 +29,7 @@ impl Rules {
     /// Parses arguments, and gives their fields the names that the schema has. The error says why that has failed.
     pub(super) fn parse(&self, json: &str) -> Result<Value, String> {
         let mut arguments = serde_json::from_str(json).map_err(|error| error.to_string())?;
-        let decodes = |json: &str| self.rewrite.is_none_or(|rewrite| rewrite(json).is_some());
+        let decodes = |json: &str| self.decoder.rewrite.is_none_or(|rewrite| rewrite(json).is_some());
         let are_renamed = self.schema.rename_aliases(&mut arguments, &decodes);
         // Arguments that do not decode are refused later, with the reason. But a `Value` rounds very large integers,
         // so the text may fit although the value does not.

@@ -7,7 +7,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use http::Response;
 use serde_json::Value;
-use traitwire_schema::{MethodDescriptor, ServiceDescriptor};
+use traitwire_schema::{MethodDescriptor, ServiceDescriptor, ToolOffer};
 
 pub(in crate::server) struct Documents;
 
@@ -45,8 +45,9 @@ impl Documents {
     ) -> Self {
         // Without the schemas, MCP cannot serve a tool, so offering one is a mistake. A tool that is marked as opt-in
         // is offered only with `has_opt_in_tools`; any other always is.
-        let mut tools = services.iter().flat_map(|service| service.extensions().tools());
-        if let Some((name, _)) = tools.find(|(_, is_opt_in)| has_opt_in_tools || !is_opt_in) {
+        let is_offered = |offer| has_opt_in_tools || offer == ToolOffer::Always;
+        let mut methods = services.iter().flat_map(|service| service.methods);
+        if let Some(MethodDescriptor { name, .. }) = methods.find(|method| method.tool.is_some_and(is_offered)) {
             panic!("the tool `{name}` needs the feature `documents` of the crate `traitwire`: add it");
         }
         Self

@@ -125,7 +125,7 @@ impl<'a> GrpcRequest<'a> {
     fn admit(&self, state: &ServerState, head: &Parts) -> Result<Admitted<'a>, Rejection> {
         let route = self.route.ok_or_else(|| unknown_method(state, head.uri.path()))?;
         let descriptor = route.method.descriptor();
-        let takes_stream = route.method.mapped.takes_stream;
+        let takes_stream = descriptor.takes_stream;
         let is_unary = !descriptor.is_stream() && !takes_stream;
         let is_allowed_get = head.method == Method::GET && is_unary && descriptor.is_read_only();
         if head.method != Method::POST && !is_allowed_get {
@@ -236,7 +236,7 @@ async fn read_call(
     let is_gzip = wire.is_gzip(&head);
     let mut arguments = Bytes::new();
     let mut input = None;
-    if method.mapped.takes_stream {
+    if descriptor.takes_stream {
         let is_gzip = is_gzip?;
         let method = Arc::clone(method);
         // The closure reads one envelope, and returns its message as JSON together with the input for the next.

@@ -157,7 +157,7 @@ async fn route(
     }
     // A caller that sends a stream writes one item on each line. The handler reads them as they arrive.
     if let Some(method) = descriptor
-        && state.takes_stream(method)
+        && method.takes_stream
         && content::is_lines(&head.headers)
     {
         let input = StreamSlot::filled(Input::new(state, source, method, body)?.into_lines());

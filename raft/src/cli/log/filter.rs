@@ -128,7 +128,7 @@ impl Printer {
         }
         // An old release may have had the method, so an unknown name is not refused.
         let services = application().services.iter();
-        let methods = services.flat_map(|service| service.methods.iter().chain(service.extensions().timers()));
+        let methods = services.flat_map(|service| service.methods.iter().chain(service.timers));
         let is_known = |name: &str| name == PAUSE_METHOD || methods.clone().any(|method| method.name == name);
         match self.filter.method.iter().find(|name| !is_known(name)) {
             Some(name) if self.printed == 0 => {

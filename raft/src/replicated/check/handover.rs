@@ -23,7 +23,7 @@ impl Handover {
     pub(super) fn of(copies: &Copies<'_>) -> Result<Self, Violation> {
         let mut versions = Versions::default();
         for service in (copies.methods.services)() {
-            versions.set(service.version_name(), service.extensions().version());
+            versions.set(service.version_name(), service.version);
         }
         Ok(Self {
             saved: copies.original.save()?,
@@ -57,7 +57,7 @@ impl Copies<'_> {
         let mut versions = handover.versions.clone();
         for service in (self.methods.services)() {
             let name = service.version_name();
-            for to in versions.get(name) + 1..=service.extensions().version() {
+            for to in versions.get(name) + 1..=service.version {
                 versions.set(name, to);
                 self.revision += 1;
                 let cx = self.context(None).with_log_versions(versions.clone());

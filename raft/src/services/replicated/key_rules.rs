@@ -88,7 +88,7 @@ impl KeyRules {
         let mut rules = BTreeMap::new();
         for service in (self.services)() {
             // `keep_keys` is how long the service keeps an idempotency key and its reply.
-            let lifetime_max_s = service.extensions().keep_keys().as_secs_f64().ceil() as u64;
+            let lifetime_max_s = service.keep_keys.as_secs_f64().ceil() as u64;
             for command in service.methods.iter().filter(|method| !method.is_read_only()) {
                 let fingerprinter = Fingerprinter::new(command);
                 let reads_key_field = key_field::is_argument_of(command);

@@ -4,7 +4,7 @@ use syn::{Ident, LitStr, Type};
 
 use super::{Setting, duration};
 use crate::codegen::diagnostics::Diagnostics;
-use crate::codegen::model::{ArgumentChecks, Extensions, Grpc};
+use crate::codegen::model::Service;
 
 /// The options as they are written. Each has its name, for errors, and its value unless that is invalid.
 #[derive(Default)]
@@ -47,8 +47,8 @@ impl VersionAttributes {
         numbers.chain(types).chain(keep_keys).chain(node_feature).next()
     }
 
-    /// The values, with defaults for those that are absent or invalid. Reports a number above `version`.
-    pub(crate) fn into_extensions(self, diagnostics: &mut Diagnostics) -> Extensions {
+    /// Gives `service` the values, with defaults for those that are absent or invalid. Reports a number above `version`.
+    pub(crate) fn apply_to(self, service: &mut Service, diagnostics: &mut Diagnostics) {
         // An invalid `version` is `None`. It has been reported, so nothing is compared with it.
         let version = match self.version {
             Some((_, version)) => version,
@@ -65,32 +65,13 @@ impl VersionAttributes {
                 diagnostics.report(name, message);
             }
         }
-        let version = version.unwrap_or(1);
-        let oldest = self.oldest.and_then(|(_, oldest)| oldest).unwrap_or(1).min(version);
-        Extensions {
-            version,
-            oldest,
-            atomic_since: self.atomic_since.and_then(|(_, since)| since),
-            state: self.state.and_then(|(_, state)| state),
-            events: self.events.and_then(|(_, events)| events),
-            keep_keys_seconds: self.keep_keys.and_then(|(_, seconds)| seconds),
-            node_feature: self.node_feature.and_then(|(_, feature)| feature),
-            // `parse_trait` fills in the rest, from the methods and the other options.
-            context: None,
-            has_timers: false,
-            timers: Vec::new(),
-            has_tasks: false,
-            tasks: Vec::new(),
-            broken_tasks: Vec::new(),
-            upgrade: None,
-            freeing: Vec::new(),
-            err_replies: Vec::new(),
-            tools: Vec::new(),
-            argument_checks: ArgumentChecks::default(),
-            grpc: Grpc::default(),
-            derives: Vec::new(),
-            written: Vec::new(),
-        }
+        service.version = version.unwrap_or(1);
+        service.oldest = self.oldest.and_then(|(_, oldest)| oldest).unwrap_or(1).min(service.version);
+        service.atomic_since = self.atomic_since.and_then(|(_, since)| since);
+        service.state = self.state.and_then(|(_, state)| state);
+        service.events = self.events.and_then(|(_, events)| events);
+        service.keep_keys_seconds = self.keep_keys.and_then(|(_, seconds)| seconds);
+        service.node_feature = self.node_feature.and_then(|(_, feature)| feature);
     }
 }
 

@@ -10,14 +10,14 @@ use syn::spanned::Spanned;
 use syn::{Ident, Type};
 
 use crate::codegen::fingerprint::tokens_text;
-use crate::codegen::model::{Extensions, Method, OUTCOME, Parameter, ParameterDefault, Service};
+use crate::codegen::model::{Method, OUTCOME, Parameter, ParameterDefault, Service};
 use crate::codegen::names::{is_named, unused};
 
 /// The structs of all methods that need one.
-pub(super) fn all(service: &Service, extensions: &Extensions) -> TokenStream {
+pub(super) fn all(service: &Service) -> TokenStream {
     let structs = service.methods.iter().filter_map(|method| {
         let arguments = method.parameters.arguments.as_ref()?;
-        Some(one(service, method, arguments, extensions))
+        Some(one(service, method, arguments))
     });
     let structs: TokenStream = structs.collect();
     if structs.is_empty() {
@@ -32,8 +32,8 @@ pub(super) fn all(service: &Service, extensions: &Extensions) -> TokenStream {
 }
 
 /// The struct `arguments`, whose fields are the parameters of `method`. It also gets the author's `derives`.
-fn one(service: &Service, method: &Method, arguments: &Ident, extensions: &Extensions) -> TokenStream {
-    let derives = &extensions.derives;
+fn one(service: &Service, method: &Method, arguments: &Ident) -> TokenStream {
+    let derives = &service.derives;
     let Service { runtime, visibility, .. } = service;
     let cfgs = &method.cfgs;
     // A field gets a type parameter that stands for its real type, as in `T0 = String`. One with `#[rpc(default)]` is
@@ -52,7 +52,7 @@ fn one(service: &Service, method: &Method, arguments: &Ident, extensions: &Exten
             next_generic += 1;
             generic_type.to_token_stream()
         };
-        fields.push(field(service, method, parameter, &ty, extensions));
+        fields.push(field(service, method, parameter, &ty));
     }
     let name = arguments.to_string();
     let docs = format!(" The arguments of `{}`.", method.wire_name.text);
@@ -103,13 +103,7 @@ fn generic_fields(method: &Method) -> impl Iterator<Item = &Parameter> {
 }
 
 /// The declaration of the field for `parameter`, of the type `ty`, with its attributes for serde and schemars.
-fn field(
-    service: &Service,
-    method: &Method,
-    parameter: &Parameter,
-    ty: &TokenStream,
-    extensions: &Extensions,
-) -> TokenStream {
+fn field(service: &Service, method: &Method, parameter: &Parameter, ty: &TokenStream) -> TokenStream {
     let visibility = &service.visibility;
     let ident = &parameter.ident;
     let docs = &parameter.docs;
@@ -133,7 +127,7 @@ fn field(
     };
     let skip = is_left_out.map(|path| quote! { #[serde(skip_serializing_if = #path)] });
     let schema = &parameter.schema;
-    let is_outcome = extensions.is_then(method) && parameter.name.as_deref() == Some(OUTCOME);
+    let is_outcome = service.is_then(method) && parameter.name.as_deref() == Some(OUTCOME);
     let outcome = if is_outcome { Some(read_as_outcome(service, ty)) } else { None };
     quote! { #docs #rename #default #skip #outcome #(#schema)* #visibility #ident: #ty }
 }

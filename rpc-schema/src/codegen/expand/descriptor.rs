@@ -7,38 +7,36 @@ use syn::ext::IdentExt;
 
 use super::methods::{error_probe, turbofish};
 use crate::codegen::fingerprint;
-use crate::codegen::model::{Extensions, Grpc, Method, Parameter, ResumeFields, Service, Stream, WireName};
+use crate::codegen::model::{Grpc, Method, Parameter, ResumeFields, Service, Stream, WireName};
 use crate::codegen::names::variant;
 use crate::codegen::parse::docs_expression;
 
 /// The static descriptor of the service.
-pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream {
+pub(super) fn service(service: &Service) -> TokenStream {
     let Service { runtime, visibility, ident, docs, prefix, .. } = service;
     let docs = docs_expression(&service.attributes, docs);
     let name = &service.names.service;
     let descriptor = &service.names.descriptor;
-    // No client calls a timer or a task, so the extensions list those instead.
-    let methods = constants(service, |method| !extensions.is_run_by_node(method));
+    // No client calls a timer or a task, so those have lists of their own.
+    let methods = constants(service, |method| !service.is_run_by_node(method));
     let reserved = texts(&service.reserved);
     let is_internal = service.is_internal;
     let is_replicated = service.is_replicated;
-    let fingerprint =
-        LitInt::new(&format!("{:#018x}", fingerprint::fingerprint(service, extensions)), Span::call_site());
+    let fingerprint = LitInt::new(&format!("{:#018x}", fingerprint::fingerprint(service)), Span::call_site());
     let compat = variant(service.compat);
     let item_docs = format!(" Describes the service [`{name}`]: its methods, their attributes and their schemas.");
     // With the span of the trait's name, these refer to the trait and not to the attribute.
     let file = quote_spanned! { ident.span() => ::core::file!() };
     let line = quote_spanned! { ident.span() => ::core::line!() };
-    // The function `extensions` is generated only for a service with options that the descriptor has no fields for.
-    let extensions = extensions.extend_the_descriptor(service).then(|| self::extensions(service, extensions));
+    let replication = replication(service);
+    let (needs_feature, grpc) = grpc(service).unzip();
     let quiet = super::quiet();
     quote! {
-        #extensions
+        #needs_feature
 
         #[doc = #item_docs]
         #quiet
         #visibility static #descriptor: #runtime::codegen::ServiceDescriptor = #runtime::codegen::ServiceDescriptor {
-            name: #name,
             prefix: #prefix,
             docs: #docs,
             compat: #runtime::codegen::Compat::#compat,
@@ -49,6 +47,9 @@ pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream
             fingerprint: #fingerprint,
             file: #file,
             line: #line,
+            #replication
+            #grpc
+            ..#runtime::codegen::ServiceDescriptor::new(#name)
         };
     }
 }
@@ -61,120 +62,74 @@ fn constants(service: &Service, is_wanted: impl Fn(&Method) -> bool) -> TokenStr
     quote! { &[#(#methods),*] }
 }
 
-/// Generates the function `extensions`, which returns what the descriptor has no fields for: versions, state, timers,
-/// tasks, streams from clients, the lifetime of idempotency keys, tools and gRPC options.
-fn extensions(service: &Service, extensions: &Extensions) -> TokenStream {
-    let Extensions { version, oldest, state, .. } = extensions;
-    let atomic = extensions.atomic_since.map(|since| quote! { .with_atomic_since(#since) });
-    let timers = constants(service, |method| extensions.is_timer(method));
-    let timers = (!extensions.timers.is_empty()).then(|| quote! { .with_timers(#timers) });
-    let tasks = constants(service, |method| extensions.task(method).is_some());
-    let tasks = extensions.has_tasks.then(|| quote! { .with_tasks(#tasks) });
-    let runtime = &service.runtime;
-    let methods = &service.names.methods;
-    let node_cfg = extensions.node_cfg();
-    let state = state.as_ref().map(|state| {
-        quote! {
+/// The fields that only a replicated service sets, as far as they differ from the defaults.
+fn replication(service: &Service) -> TokenStream {
+    let Service { runtime, version, oldest, .. } = service;
+    let mut fields = TokenStream::new();
+    if *version > 1 {
+        fields.extend(quote! { version: #version, oldest: #oldest, });
+    }
+    if let Some(since) = service.atomic_since {
+        fields.extend(quote! { atomic_since: ::core::option::Option::Some(#since), });
+    }
+    if let Some(state) = &service.state {
+        let node_cfg = service.node_cfg();
+        fields.extend(quote! {
             #node_cfg
-            let extensions = extensions.with_state(|generator| {
+            state: ::core::option::Option::Some(|generator| {
                 #[allow(unused_imports)]
                 use ::traitwire_raft::replicated::WithoutDefault as _;
                 let describe = #runtime::codegen::state_schema::<#state>;
                 ::traitwire_raft::replicated::DeclaredState::<#state>::schema(generator, describe)
-            });
-        }
-    });
-    let streams = service.methods.iter().filter(|method| method.input_item().is_some());
-    let streams: Vec<_> = streams.map(|method| &method.wire_name.text).collect();
-    let streams = (!streams.is_empty()).then(|| quote! { .with_client_streams(&[#(#streams),*]) });
-    let keep_keys = extensions
-        .keep_keys_seconds
-        .map(|seconds| quote! { .with_keep_keys(::core::time::Duration::from_secs(#seconds)) });
-    let tools = service.methods.iter().filter_map(|method| {
-        let cfgs = &method.cfgs;
-        let name = &method.wire_name.text;
-        // Skips a method that is not a tool.
-        let is_opt_in = extensions.tool(method)?;
-        Some(quote! { #(#cfgs)* (#name, #is_opt_in) })
-    });
-    let tools = (!extensions.tools.is_empty()).then(|| quote! { .with_tools(&[#(#tools),*]) });
-    // An item that fails to compile if the runtime lacks its feature for gRPC, and the call `.with_grpc(..)`.
-    let (needs_feature, grpc) = grpc(service, extensions).unzip();
-    let quiet = super::quiet();
-    quote! {
-        #needs_feature
-        #quiet
-        impl #methods {
-            fn extensions() -> #runtime::codegen::ServiceExtensions {
-                let extensions = <#runtime::codegen::ServiceExtensions as ::core::default::Default>::default();
-                #state
-                extensions
-                    .with_versions(#oldest, #version)
-                    #atomic
-                    #timers
-                    #tasks
-                    #streams
-                    #keep_keys
-                    #tools
-                    #grpc
-            }
-        }
+            }),
+        });
     }
+    if service.methods.iter().any(|method| service.is_timer(method)) {
+        let timers = constants(service, |method| service.is_timer(method));
+        fields.extend(quote! { timers: #timers, });
+    }
+    if service.has_tasks {
+        let tasks = constants(service, |method| service.task(method).is_some());
+        fields.extend(quote! { tasks: #tasks, });
+    }
+    if let Some(seconds) = service.keep_keys_seconds {
+        fields.extend(quote! { keep_keys: ::core::time::Duration::from_secs(#seconds), });
+    }
+    fields
 }
 
-/// The check for the runtime's feature, and the call that sets the options for gRPC. `None` without the option `grpc`.
-fn grpc(service: &Service, extensions: &Extensions) -> Option<(TokenStream, TokenStream)> {
+/// An item that fails to compile if the runtime lacks its feature for gRPC, and the descriptor's field `grpc`. `None`
+/// without the option `grpc`.
+fn grpc(service: &Service) -> Option<(TokenStream, TokenStream)> {
     let runtime = &service.runtime;
-    let Grpc { name, numbers, method_names, file_options } = &extensions.grpc;
+    let Grpc { name, numbers, file_options } = &service.grpc;
     let name = name.as_ref()?;
     // The services of the store and of its nodes also exist in binaries without the feature.
     let is_ours = name.value().starts_with("traitwire.");
-    let node_cfg = extensions.node_cfg();
+    let node_cfg = service.node_cfg();
     let needs_feature = (!is_ours).then(|| quote! { #node_cfg #runtime::codegen::needs_grpc! {} });
     // With the span of the path, `include_str!` resolves it relative to the file of the trait.
     let numbers = numbers.as_ref().map(|path| quote_spanned! { path.span() => (#path, ::core::include_str!(#path)) });
     let numbers = option(numbers);
-    let method_names = method_names.iter().map(|(method, name)| quote! { (#method, #name) });
+    let method_names = service.grpc_method_names().map(|(method, name)| quote! { (#method, #name) });
     let file_options = file_options.iter().map(|(option, value)| quote! { (#option, #value) });
-    let denies_unknown = extensions.argument_checks.unknown_fields == Some("Deny");
-    let refuses_typos = extensions.argument_checks.unknown_fields == Some("Typos");
+    let denies_unknown = service.argument_checks.unknown_fields == Some("Deny");
+    let refuses_typos = service.argument_checks.unknown_fields == Some("Typos");
     let options = quote! {
-        .with_grpc(#runtime::codegen::GrpcOptions {
+        grpc: ::core::option::Option::Some(#runtime::codegen::GrpcOptions {
             name: #name,
             numbers: #numbers,
             method_names: &[#(#method_names),*],
             file_options: &[#(#file_options),*],
             denies_unknown: #denies_unknown,
             refuses_typos: #refuses_typos,
-        })
+        }),
     };
     Some((needs_feature.unwrap_or_default(), options))
 }
 
-/// The expression for the descriptor's field `arguments`: a function that returns the schema of the arguments.
-///
-/// That function also carries the extensions of the service, if it has any, because descriptors cannot get more fields.
-/// `ServiceDescriptor::extensions` calls it with a special generator, in which `offer` stores them. With any other
-/// generator, `offer` does nothing.
-fn arguments(service: &Service, extensions: &Extensions, method: &Method) -> TokenStream {
-    let runtime = &service.runtime;
-    let types = turbofish(service, method);
-    let schema = quote! { #runtime::codegen::arguments_schema #types };
-    if !extensions.extend_the_descriptor(service) {
-        return schema;
-    }
-    let name = &service.names.service;
-    let methods = &service.names.methods;
-    quote! {
-        |generator| {
-            #methods::extensions().offer(#name, generator);
-            #schema(generator)
-        }
-    }
-}
-
 /// The descriptor of a method, a constant of the stub.
-pub(super) fn method(service: &Service, extensions: &Extensions, method: &Method) -> TokenStream {
+pub(super) fn method(service: &Service, method: &Method) -> TokenStream {
     let Service { runtime, visibility, .. } = service;
     let Method { cfgs, constant, docs, detach, urgent, .. } = method;
     let docs = docs_expression(&method.item.attrs, docs);
@@ -185,19 +140,19 @@ pub(super) fn method(service: &Service, extensions: &Extensions, method: &Method
     let retries = option(method.retries.map(Literal::u32_unsuffixed));
     let hedge_ms = option(method.hedge_ms.map(Literal::u64_unsuffixed));
     let deprecated = option(method.deprecated.as_deref());
-    // `parameters` lists the names of the fields, and `arguments` is a function that returns their schema.
     let parameters = parameters(service, method);
-    let arguments = arguments(service, extensions, method);
     let types = turbofish(service, method);
     let error = option(method.error.as_ref().map(|_| error(service, method)));
     let stream = stream(service, method);
+    let takes_stream = method.input_item().map(|_| quote! { takes_stream: true, });
+    let tool = method.tool.map(variant);
+    let tool = tool.map(|offer| quote! { tool: ::core::option::Option::Some(#runtime::codegen::ToolOffer::#offer), });
     let item_docs = format!(" Describes `{name}`: its attributes and its schemas.");
     quote! {
         #(#cfgs)*
         #[doc = #item_docs]
         #visibility const #constant: &'static #runtime::codegen::MethodDescriptor =
             &#runtime::codegen::MethodDescriptor {
-            name: #name,
             aliases: &[#(#aliases),*],
             docs: #docs,
             idempotency: #runtime::codegen::Idempotency::#idempotency,
@@ -208,10 +163,11 @@ pub(super) fn method(service: &Service, extensions: &Extensions, method: &Method
             urgent: #urgent,
             deprecated: #deprecated,
             parameters: #parameters,
-            arguments: #arguments,
-            reply: #runtime::codegen::reply_schema #types,
             stream: #stream,
             error: #error,
+            #takes_stream
+            #tool
+            ..#runtime::codegen::method_descriptor #types(#name)
         };
     }
 }
@@ -250,7 +206,6 @@ fn error(service: &Service, method: &Method) -> TokenStream {
     let types = turbofish(service, method);
     quote! {
         #runtime::codegen::ErrorDescriptor {
-            schema: #runtime::codegen::error_schema #types,
             codes: || {
                 #[allow(unused_imports)]
                 use #runtime::codegen::{HasCodes as _, NoCodes as _};
@@ -261,6 +216,7 @@ fn error(service: &Service, method: &Method) -> TokenStream {
                 use #runtime::codegen::{HasStatus as _, NoStatus as _};
                 #runtime::codegen::error_response #types(method, #probe.status(), error)
             },
+            ..#runtime::codegen::error_descriptor #types()
         }
     }
 }

@@ -7,20 +7,20 @@ use syn::{Ident, Signature};
 
 use super::methods::{message, parameters, turbofish};
 use crate::Idempotency;
-use crate::codegen::model::{Extensions, Method, Parameter, Service};
+use crate::codegen::model::{Method, Parameter, Service};
 use crate::codegen::names;
 use crate::codegen::parse::takes_typed_context;
 
 /// Generates the typed context, such as `JobsContext`, through which commands emit events and set timers. A service
 /// with neither gets at most a hint, if one of its methods takes such a context all the same.
-pub(super) fn context(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
-    let Some(context) = &extensions.context else { return missing_context(service) };
+pub(super) fn context(service: &Service) -> Option<TokenStream> {
+    let Some(context) = &service.context else { return missing_context(service) };
     let visibility = &service.visibility;
     let plain = quote! { ::traitwire_raft::rsm::ApplyContext };
     let docs =
         format!(" The context of a command of [`{}`]: an `ApplyContext`, and its effects.", service.names.service);
-    let emit = emit(service, extensions);
-    let timers = timers(service, extensions, context);
+    let emit = emit(service);
+    let timers = timers(service, context);
     let quiet = super::quiet();
     Some(quote! {
         #[doc = #docs]
@@ -51,17 +51,17 @@ pub(super) fn context(service: &Service, extensions: &Extensions) -> Option<Toke
 
 /// Wraps the expression `call` so that its `cx` is the typed context, if a method with this signature takes that.
 /// Otherwise returns `call` as it is, and `cx` stays the plain `ApplyContext`.
-pub(super) fn with_context(extensions: &Extensions, signature: &Signature, call: TokenStream) -> TokenStream {
-    match extensions.context.as_ref().filter(|typed| takes_typed_context(signature, typed)) {
+pub(super) fn with_context(service: &Service, signature: &Signature, call: TokenStream) -> TokenStream {
+    match service.context.as_ref().filter(|typed| takes_typed_context(signature, typed)) {
         Some(context) => quote! { cx.lend(|cx: &#context| #call) },
         None => call,
     }
 }
 
 /// The method `emit` of the typed context, if the service has events.
-fn emit(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
-    let event = extensions.events.as_ref()?;
-    let context = extensions.context.as_ref()?;
+fn emit(service: &Service) -> Option<TokenStream> {
+    let event = service.events.as_ref()?;
+    let context = service.context.as_ref()?;
     let Service { ident, visibility, .. } = service;
     let stub = &service.names.stub;
     let calls = &service.names.calls;
@@ -88,12 +88,12 @@ fn emit(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
 }
 
 /// The type whose methods set timers, and the method `timer` of the typed context, if the service has timers.
-fn timers(service: &Service, extensions: &Extensions, context: &Ident) -> Option<TokenStream> {
+fn timers(service: &Service, context: &Ident) -> Option<TokenStream> {
     let Service { ident, visibility, .. } = service;
     let timers = format_ident!("{}Timers", ident.unraw(), span = ident.span());
     let mut methods = Vec::new();
     for method in &service.methods {
-        if extensions.is_timer(method) && !extensions.is_then(method) {
+        if service.is_timer(method) && !service.is_then(method) {
             methods.push(timer(service, method));
         } else if method.idempotency != Idempotency::ReadOnly {
             // A stand-in, so that setting a timer for any other command fails to compile with a hint.
@@ -104,7 +104,7 @@ fn timers(service: &Service, extensions: &Extensions, context: &Ident) -> Option
     let raft = quote! { ::traitwire_raft::replicated };
     let quiet = super::quiet();
     let docs = format!(" The methods of [`{}`] that a timer can run.", service.names.service);
-    extensions.has_timers.then(|| {
+    service.has_timers.then(|| {
         quote! {
             #[doc = #docs]
             #quiet
@@ -199,8 +199,8 @@ fn missing_context(service: &Service) -> Option<TokenStream> {
 
 /// Generates the functions `is_timer` and `check_timer`, which check the name and the arguments of a timer or a
 /// task. `None` if the service has neither.
-pub(super) fn is_timer(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
-    let timers = service.methods.iter().filter(|method| extensions.is_run_by_node(method));
+pub(super) fn is_timer(service: &Service) -> Option<TokenStream> {
+    let timers = service.methods.iter().filter(|method| service.is_run_by_node(method));
     let runtime = &service.runtime;
     let stub = &service.names.stub;
     let checks = timers.clone().map(|method| {

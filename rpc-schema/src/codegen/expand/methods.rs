@@ -5,13 +5,13 @@ use proc_macro2::TokenStream;
 use quote::{ToTokens, format_ident, quote};
 
 use super::arguments;
-use crate::codegen::model::{Extensions, Method, Parameter, ResumeFields, Service, Stream};
+use crate::codegen::model::{Method, Parameter, ResumeFields, Service, Stream};
 
 /// A private type that knows the types of all methods.
-pub(super) fn methods(service: &Service, extensions: &Extensions) -> TokenStream {
+pub(super) fn methods(service: &Service) -> TokenStream {
     let methods = &service.names.methods;
     let docs = format!(" The types of the methods of `{}`.", service.names.service);
-    let types = service.methods.iter().map(|method| types(service, extensions, method));
+    let types = service.methods.iter().map(|method| types(service, method));
     let defaults = arguments::defaults(service);
     let quiet = super::quiet();
     quote! {
@@ -24,8 +24,8 @@ pub(super) fn methods(service: &Service, extensions: &Extensions) -> TokenStream
 }
 
 /// The implementations of the runtime's traits that give the types of one method.
-fn types(service: &Service, extensions: &Extensions, method: &Method) -> TokenStream {
-    let argument_checks = extensions.argument_checks;
+fn types(service: &Service, method: &Method) -> TokenStream {
+    let argument_checks = service.argument_checks;
     let runtime = &service.runtime;
     let reply = &method.reply;
     let arguments = arguments::ty(method);
@@ -35,7 +35,7 @@ fn types(service: &Service, extensions: &Extensions, method: &Method) -> TokenSt
         quote! { const UNKNOWN_FIELDS: #runtime::codegen::UnknownFields = #runtime::codegen::UnknownFields::#variant; }
     });
     let validates = argument_checks.validates.then(|| quote! { const VALIDATES: bool = true; });
-    let is_rewritten = argument_checks.validates || service.is_replicated || extensions.grpc.name.is_some();
+    let is_rewritten = argument_checks.validates || service.is_replicated || service.grpc.name.is_some();
     let is_rewritten = is_rewritten.then(|| quote! { const IS_REWRITTEN: bool = true; });
     // If the only parameter is the whole message, the runtime learns its name.
     let parameter = whole_message(method).map(|name| {

@@ -8,34 +8,34 @@ use syn::Ident;
 use super::methods::{is_borrowed, message, parameters, turbofish, whole_message};
 use super::{arguments, descriptor, effects, methods, result_alias, tasks};
 use crate::codegen::cfg::cfgs;
-use crate::codegen::model::{Extensions, Method, Names, Parameter, Service, Upgrade};
+use crate::codegen::model::{Method, Names, Parameter, Service, Upgrade};
 use crate::codegen::names::unused;
 
 /// All items for an annotated trait whose methods work on a replicated state.
-pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream {
-    let contract = contract(service, extensions);
-    let arguments = arguments::all(service, extensions);
-    let methods = methods::methods(service, extensions);
-    let descriptor = descriptor::service(service, extensions);
+pub(super) fn service(service: &Service) -> TokenStream {
+    let contract = contract(service);
+    let arguments = arguments::all(service);
+    let methods = methods::methods(service);
+    let descriptor = descriptor::service(service);
     // The dispatch by wire name, such as `KvCalls`, and the aliases `KvReplica` and `KvServer` that are built on it.
-    let calls = calls(service, extensions);
+    let calls = calls(service);
     let nodes = nodes(service);
-    let stub = stub(service, extensions);
-    let context = effects::context(service, extensions);
+    let stub = stub(service);
+    let context = effects::context(service);
     let runtime = &service.runtime;
-    let contract = only_for_nodes(extensions, quote! { #runtime::codegen::needs_raft! {} #contract });
-    let nodes = only_for_nodes(extensions, quote! { #calls #nodes });
-    let tasks = tasks::items(service, extensions);
-    let context = only_for_nodes(extensions, quote! { #context #tasks });
-    let documented = documented_contract(service, extensions);
-    let warnings = result_alias::warnings(service, extensions);
+    let contract = only_for_nodes(service, quote! { #runtime::codegen::needs_raft! {} #contract });
+    let nodes = only_for_nodes(service, quote! { #calls #nodes });
+    let tasks = tasks::items(service);
+    let context = only_for_nodes(service, quote! { #context #tasks });
+    let documented = documented_contract(service);
+    let warnings = result_alias::warnings(service);
     quote! { #contract #documented #arguments #methods #descriptor #nodes #stub #context #warnings }
 }
 
 /// Puts items behind the `node_feature`, if there is one. Each gets its own `#[cfg]`, so that the compiler names the
 /// feature to a crate that uses an item without it.
-fn only_for_nodes(extensions: &Extensions, items: TokenStream) -> TokenStream {
-    let Some(cfg) = extensions.node_cfg() else { return items };
+fn only_for_nodes(service: &Service, items: TokenStream) -> TokenStream {
+    let Some(cfg) = service.node_cfg() else { return items };
     match syn::parse2::<syn::File>(items) {
         Ok(syn::File { items, .. }) => quote! { #(#cfg #items)* },
         Err(error) => error.to_compile_error(),
@@ -43,8 +43,8 @@ fn only_for_nodes(extensions: &Extensions, items: TokenStream) -> TokenStream {
 }
 
 /// Without the `node_feature`, rustdoc gets an empty trait with the doc comment, to which that of the stub links.
-fn documented_contract(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
-    let feature = extensions.node_feature.as_ref()?;
+fn documented_contract(service: &Service) -> Option<TokenStream> {
+    let feature = service.node_feature.as_ref()?;
     let Service { visibility, ident, docs, .. } = service;
     Some(quote! {
         #[cfg(all(doc, not(feature = #feature)))]
@@ -54,12 +54,12 @@ fn documented_contract(service: &Service, extensions: &Extensions) -> Option<Tok
 }
 
 /// The trait as it is written, without `#[rpc]`.
-fn contract(service: &Service, extensions: &Extensions) -> TokenStream {
+fn contract(service: &Service) -> TokenStream {
     let Service { attributes, visibility, ident, supertraits, broken, .. } = service;
     let colon = (!supertraits.is_empty()).then(|| quote! { : });
     // The streams for events and live queries are generated, and are not members of the trait.
-    let methods = written(service, extensions).map(|method| &method.item);
-    let upgrade = extensions.upgrade.as_ref().map(|upgrade| &upgrade.item);
+    let methods = written(service).map(|method| &method.item);
+    let upgrade = service.upgrade.as_ref().map(|upgrade| &upgrade.item);
     quote! {
         #(#attributes)*
         #visibility trait #ident #colon #supertraits {
@@ -71,33 +71,33 @@ fn contract(service: &Service, extensions: &Extensions) -> TokenStream {
 }
 
 /// The methods that the state implements. Streams are generated, and the worker implements the tasks.
-fn written<'a>(service: &'a Service, extensions: &Extensions) -> impl Iterator<Item = &'a Method> {
-    service.methods.iter().filter(|method| method.stream.is_none() && extensions.task(method).is_none())
+fn written(service: &Service) -> impl Iterator<Item = &Method> {
+    service.methods.iter().filter(|method| method.stream.is_none() && service.task(method).is_none())
 }
 
 /// The methods that clients can call.
-fn offered<'a>(service: &'a Service, extensions: &Extensions) -> impl Iterator<Item = &'a Method> {
-    service.methods.iter().filter(|method| !extensions.is_run_by_node(method))
+fn offered(service: &Service) -> impl Iterator<Item = &Method> {
+    service.methods.iter().filter(|method| !service.is_run_by_node(method))
 }
 
 /// Generates the type `KvCalls` for a trait `Kv`. It dispatches by wire name: `check` validates arguments, `run`
 /// applies a command, and `answer` runs a query. In the results of the last two, the outer error means that the method
 /// is unknown or its arguments do not fit it, and the inner result is the method's own.
-fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
+fn calls(service: &Service) -> TokenStream {
     let Service { ident, runtime, visibility, .. } = service;
     let Names { service: name, calls, descriptor, .. } = &service.names;
     let docs = format!(" The methods of [`{name}`] over its state.");
     // These are match arms. Timers have none in `check`, because no client may call them.
-    let checks = offered(service, extensions).map(|method| check(service, method));
-    let (queries, commands): (Vec<_>, Vec<_>) = written(service, extensions).partition(|method| is_query(method));
-    let commands = commands.into_iter().map(|method| run(service, extensions, method));
-    let queries = queries.into_iter().map(|method| run(service, extensions, method));
-    let version = extensions.version;
+    let checks = offered(service).map(|method| check(service, method));
+    let (queries, commands): (Vec<_>, Vec<_>) = written(service).partition(|method| is_query(method));
+    let commands = commands.into_iter().map(|method| run(service, method));
+    let queries = queries.into_iter().map(|method| run(service, method));
+    let version = service.version;
     // Sets `cx.version()` to the version of this service that is in force.
     let enter = quote! { cx.enter(&#descriptor, #version); };
-    let upgrade = extensions.upgrade.as_ref().map(|method| upgrade(service, extensions, method, &enter));
-    let optional = optional_functions(service, extensions);
-    let received = received(service, extensions);
+    let upgrade = service.upgrade.as_ref().map(|method| upgrade(service, method, &enter));
+    let optional = optional_functions(service);
+    let received = received(service);
     let state = state_type(service);
     let result = quote! { ::core::result::Result };
     let text = quote! { ::std::string::String };
@@ -174,10 +174,10 @@ fn state_type(service: &Service) -> Ident {
 }
 
 /// Generates the function `received`, by which an idempotency key compares the arguments of commands.
-fn received(service: &Service, extensions: &Extensions) -> TokenStream {
+fn received(service: &Service) -> TokenStream {
     let runtime = &service.runtime;
     let stub = &service.names.stub;
-    let arms = offered(service, extensions).filter(|method| !is_query(method)).map(|method| {
+    let arms = offered(service).filter(|method| !is_query(method)).map(|method| {
         let Method { cfgs, constant, .. } = method;
         let name = &method.wire_name.text;
         let types = turbofish(service, method);
@@ -194,7 +194,9 @@ fn received(service: &Service, extensions: &Extensions) -> TokenStream {
 }
 
 /// The function that recognizes the commands with `#[rpc(frees_space)]`, if there are any.
-fn frees_space(names: &[String]) -> Option<TokenStream> {
+fn frees_space(service: &Service) -> Option<TokenStream> {
+    let freeing = service.methods.iter().filter(|method| method.frees_space);
+    let names: Vec<_> = freeing.map(|method| &method.wire_name.text).collect();
     if names.is_empty() {
         return None;
     }
@@ -207,7 +209,7 @@ fn frees_space(names: &[String]) -> Option<TokenStream> {
 
 /// Generates the function `upgrade_service`, which calls the trait's upgrade method if the version of this service
 /// rises to `to`. `enter` is the statement that sets the service's version in the context.
-fn upgrade(service: &Service, extensions: &Extensions, upgrade: &Upgrade, enter: &TokenStream) -> TokenStream {
+fn upgrade(service: &Service, upgrade: &Upgrade, enter: &TokenStream) -> TokenStream {
     let contract = &service.ident;
     let descriptor = &service.names.descriptor;
     let ident = &upgrade.item.sig.ident;
@@ -215,7 +217,7 @@ fn upgrade(service: &Service, extensions: &Extensions, upgrade: &Upgrade, enter:
     let context = upgrade.has_context.then(|| quote! { cx, });
     let state = state_type(service);
     let call = quote! { <#state as #contract>::#ident(state, #context to) };
-    let call = effects::with_context(extensions, &upgrade.item.sig, call);
+    let call = effects::with_context(service, &upgrade.item.sig, call);
     quote! {
         #(#cfgs)*
         fn upgrade_service(state: &mut #state, cx: &::traitwire_raft::rsm::ApplyContext, service: &str, to: u32) {
@@ -298,7 +300,7 @@ fn value(method: &Method, parameter: &Parameter) -> TokenStream {
 }
 
 /// The match arm that decodes the arguments of a command or a query and calls it on the state.
-fn run(service: &Service, extensions: &Extensions, method: &Method) -> TokenStream {
+fn run(service: &Service, method: &Method) -> TokenStream {
     let Service { ident: contract, runtime, .. } = service;
     let stub = &service.names.stub;
     let Method { cfgs, constant, .. } = method;
@@ -312,7 +314,7 @@ fn run(service: &Service, extensions: &Extensions, method: &Method) -> TokenStre
     let context = method.parameters.has_context.then(|| quote! { cx, });
     let state = state_type(service);
     let call = quote! { <#state as #contract>::#ident(state, #context #(#values),*) };
-    let call = as_result(service, extensions, method, call);
+    let call = as_result(service, method, call);
     // `replied` and `replied_typed` add the reply of a command to the digest that nodes compare, and pass it on.
     let call = match (is_query(method), &method.error) {
         (true, _) => call,
@@ -349,9 +351,9 @@ fn run(service: &Service, extensions: &Extensions, method: &Method) -> TokenStre
 
 /// Wraps the call of a method in its context and its savepoint. The expression is a result, also if the method returns
 /// its reply alone.
-fn as_result(service: &Service, extensions: &Extensions, method: &Method, call: TokenStream) -> TokenStream {
+fn as_result(service: &Service, method: &Method, call: TokenStream) -> TokenStream {
     let signature = &method.item.sig;
-    if extensions.is_timer(method) {
+    if service.is_timer(method) {
         let state = state_type(service);
         let run = if method.is_infallible {
             quote! { run_timer }
@@ -360,10 +362,10 @@ fn as_result(service: &Service, extensions: &Extensions, method: &Method, call: 
         };
         // A panic is caught within the typed context, which must hand back what it has borrowed.
         let call = quote! { ::traitwire_raft::replicated::#run(state, cx, |state: &mut #state| #call) };
-        return effects::with_context(extensions, signature, call);
+        return effects::with_context(service, signature, call);
     }
-    let call = effects::with_context(extensions, signature, call);
-    let call = match extensions.atomic_since {
+    let call = effects::with_context(service, signature, call);
+    let call = match service.atomic_since {
         Some(since) if !is_query(method) => atomically(service, method, since, call),
         Some(_) | None => call,
     };
@@ -375,13 +377,13 @@ fn as_result(service: &Service, extensions: &Extensions, method: &Method, call: 
 }
 
 /// Further functions of the trait `Replicated`. Each is generated only if some method needs it.
-fn optional_functions(service: &Service, extensions: &Extensions) -> [Option<TokenStream>; 5] {
+fn optional_functions(service: &Service) -> [Option<TokenStream>; 5] {
     [
-        frees_space(&extensions.freeing),
-        effects::is_timer(service, extensions),
-        tasks::declarations(service, extensions),
+        frees_space(service),
+        effects::is_timer(service),
+        tasks::declarations(service),
         parameter(service),
-        result_alias::for_check(service, extensions),
+        result_alias::for_check(service),
     ]
 }
 
@@ -418,12 +420,12 @@ fn nodes(service: &Service) -> TokenStream {
 }
 
 /// The client. Its methods are those of the trait, but `async`, and they can fail.
-fn stub(service: &Service, extensions: &Extensions) -> TokenStream {
+fn stub(service: &Service) -> TokenStream {
     let name = &service.names.service;
     let visibility = &service.visibility;
     let docs = format!(" The client of [`{name}`]. Its methods are those of the trait, made as calls.");
-    let methods = offered(service, extensions).map(|method| stub_method(service, method)).collect();
-    let client = extensions.client_crate();
+    let methods = offered(service).map(|method| stub_method(service, method)).collect();
+    let client = service.client_crate();
     let cluster = quote! {
         /// Calls a cluster, of which it needs the URL of one node. The client finds the leader, and a command takes
         /// effect once, however often it has to be sent.
@@ -436,7 +438,7 @@ fn stub(service: &Service, extensions: &Extensions) -> TokenStream {
             Self::new(#client::client::ClusterTransport::new(urls).into_client())
         }
     };
-    let declaration = super::stub::declaration(service, extensions, &docs, &cluster, &methods);
+    let declaration = super::stub::declaration(service, &docs, &cluster, &methods);
     let stub = &service.names.stub;
     let quiet = super::quiet();
     quote! {

@@ -6,7 +6,7 @@ use quote::{quote, quote_spanned};
 use syn::ReturnType;
 use syn::spanned::Spanned;
 
-use crate::codegen::model::{Extensions, Method, Service};
+use crate::codegen::model::{Method, Service};
 
 /// Whether the method may return an alias of `Result`.
 pub(super) fn is_possible(method: &Method) -> bool {
@@ -15,9 +15,8 @@ pub(super) fn is_possible(method: &Method) -> bool {
 }
 
 /// The methods that may return one, and do not say that this is meant.
-fn unconfirmed<'a>(service: &'a Service, extensions: &'a Extensions) -> impl Iterator<Item = &'a Method> {
-    let is_confirmed = |method: &Method| extensions.err_replies.contains(&method.wire_name.text);
-    service.methods.iter().filter(move |method| is_possible(method) && !is_confirmed(method))
+fn unconfirmed(service: &Service) -> impl Iterator<Item = &Method> {
+    service.methods.iter().filter(|method| is_possible(method) && !method.err_is_reply)
 }
 
 /// The return type of a method. Naming it as it is written would repeat any warning about it.
@@ -30,7 +29,7 @@ fn reply(service: &Service, method: &Method) -> TokenStream {
 
 /// An item that makes the compiler warn at each return type that is an alias of `Result`. It does so through a
 /// deprecated constant, so it lacks the `allow(deprecated)` of all other items.
-pub(super) fn warnings(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
+pub(super) fn warnings(service: &Service) -> Option<TokenStream> {
     let runtime = &service.runtime;
     let warning = |method: &Method| {
         let cfgs = &method.cfgs;
@@ -38,7 +37,7 @@ pub(super) fn warnings(service: &Service, extensions: &Extensions) -> Option<Tok
         let constant = quote_spanned! { method.reply.span() => ALIAS_OF_RESULT };
         quote! { #(#cfgs)* let () = #runtime::codegen::Reply::<#reply>::#constant; }
     };
-    let warnings: Vec<_> = unconfirmed(service, extensions).map(warning).collect();
+    let warnings: Vec<_> = unconfirmed(service).map(warning).collect();
     if warnings.is_empty() {
         return None;
     }
@@ -52,7 +51,7 @@ pub(super) fn warnings(service: &Service, extensions: &Extensions) -> Option<Tok
 }
 
 /// The function `returns_alias_of_result` of the trait `Replicated`, by which `check` repeats that warning.
-pub(super) fn for_check(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
+pub(super) fn for_check(service: &Service) -> Option<TokenStream> {
     let runtime = &service.runtime;
     let arm = |method: &Method| {
         let cfgs = &method.cfgs;
@@ -60,7 +59,7 @@ pub(super) fn for_check(service: &Service, extensions: &Extensions) -> Option<To
         let reply = reply(service, method);
         quote! { #(#cfgs)* #name => #runtime::codegen::Reply::<#reply>::IS_RESULT, }
     };
-    let arms: Vec<_> = unconfirmed(service, extensions).map(arm).collect();
+    let arms: Vec<_> = unconfirmed(service).map(arm).collect();
     if arms.is_empty() {
         return None;
     }

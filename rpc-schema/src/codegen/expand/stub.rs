@@ -5,16 +5,16 @@ use quote::quote;
 
 use super::methods::turbofish;
 use super::{arguments, contract, descriptor};
-use crate::codegen::model::{Extensions, Method, Service};
+use crate::codegen::model::{Method, Service};
 
 /// The stub with its constructors, the descriptors of the methods, and its implementation of the trait.
-pub(super) fn stub(service: &Service, extensions: &Extensions) -> TokenStream {
+pub(super) fn stub(service: &Service) -> TokenStream {
     let Service { runtime, visibility, .. } = service;
     let name = &service.names.service;
     let stub = &service.names.stub;
     let docs = format!(" The client of [`{name}`]: it calls the methods on a server.");
     // The struct and its common methods. Only the stub of a replicated service passes further ones.
-    let declaration = declaration(service, extensions, &docs, &TokenStream::new(), &TokenStream::new());
+    let declaration = declaration(service, &docs, &TokenStream::new(), &TokenStream::new());
     let implementation = contract::implementation(service, stub, &[], |method| body(service, method));
     let quiet = super::quiet();
     quote! {
@@ -38,16 +38,15 @@ pub(super) fn stub(service: &Service, extensions: &Extensions) -> TokenStream {
 /// `methods` are further functions for the same `impl`.
 pub(super) fn declaration(
     service: &Service,
-    extensions: &Extensions,
     docs: &str,
     constructors: &TokenStream,
     methods: &TokenStream,
 ) -> TokenStream {
     let Service { runtime, visibility, .. } = service;
     let stub = &service.names.stub;
-    let descriptors = service.methods.iter().map(|method| descriptor::method(service, extensions, method));
+    let descriptors = service.methods.iter().map(|method| descriptor::method(service, method));
     let descriptor = &service.names.descriptor;
-    let connect_grpc = extensions.grpc.name.as_ref().map(|_| {
+    let connect_grpc = service.grpc.name.as_ref().map(|_| {
         quote! {
             #runtime::codegen::if_grpc! {
                 /// Calls the server at `url`, such as `http://127.0.0.1:50051`, by gRPC.

@@ -9,23 +9,23 @@ use syn::{Ident, TraitItemFn};
 
 use super::contract::output;
 use super::methods::{message, parameters, turbofish};
-use crate::codegen::model::{Extensions, Method, Service, Task};
+use crate::codegen::model::{Method, Service, Task};
 use crate::codegen::names::{mock_setter, unused};
 
 /// All items. A service without tasks gets only an empty `RunsTasksWith`, so that it can share a log with one that has.
-pub(super) fn items(service: &Service, extensions: &Extensions) -> TokenStream {
-    let functions = functions(service, extensions);
-    let (Some(context), true) = (&extensions.context, extensions.has_tasks) else { return functions };
-    let worker = worker_trait(service, extensions);
-    let starter = starter(service, extensions, context);
-    let mock = mock(service, extensions);
-    let types = tasks(service, extensions).map(|(task, method)| same_types(service, task, method));
+pub(super) fn items(service: &Service) -> TokenStream {
+    let functions = functions(service);
+    let (Some(context), true) = (&service.context, service.has_tasks) else { return functions };
+    let worker = worker_trait(service);
+    let starter = starter(service, context);
+    let mock = mock(service);
+    let types = tasks(service).map(|(task, method)| same_types(service, task, method));
     quote! { #functions #worker #starter #mock #(#types)* }
 }
 
 /// Each task with its method.
-fn tasks<'a>(service: &'a Service, extensions: &'a Extensions) -> impl Iterator<Item = (&'a Task, &'a Method)> {
-    service.methods.iter().filter_map(|method| Some((extensions.task(method)?, method)))
+fn tasks(service: &Service) -> impl Iterator<Item = (&Task, &Method)> {
+    service.methods.iter().filter_map(|method| Some((service.task(method)?, method)))
 }
 
 fn then_of<'a>(service: &'a Service, task: &Task) -> Option<&'a Method> {
@@ -42,9 +42,9 @@ fn task_parameter() -> Ident {
 }
 
 /// The function `tasks` of the trait `Replicated`, if there are any.
-pub(super) fn declarations(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
+pub(super) fn declarations(service: &Service) -> Option<TokenStream> {
     let stub = &service.names.stub;
-    let declared = tasks(service, extensions).map(|(task, method)| {
+    let declared = tasks(service).map(|(task, method)| {
         let Method { cfgs, constant, .. } = method;
         let types = turbofish(service, method);
         let then = then_of(service, task).map(|then| &then.constant).into_iter();
@@ -64,7 +64,7 @@ pub(super) fn declarations(service: &Service, extensions: &Extensions) -> Option
             }
         }
     });
-    extensions.has_tasks.then(|| {
+    service.has_tasks.then(|| {
         quote! {
             fn tasks() -> ::std::vec::Vec<::traitwire_raft::replicated::TaskType> {
                 ::std::vec::Vec::from([#(#declared),*])
@@ -74,7 +74,7 @@ pub(super) fn declarations(service: &Service, extensions: &Extensions) -> Option
 }
 
 /// The implementation of `RunsTasksWith`, which finds the function of each task in a worker.
-fn functions(service: &Service, extensions: &Extensions) -> TokenStream {
+fn functions(service: &Service) -> TokenStream {
     let contract = &service.ident;
     let calls = &service.names.calls;
     let stub = &service.names.stub;
@@ -82,7 +82,7 @@ fn functions(service: &Service, extensions: &Extensions) -> TokenStream {
     let state = unused("S", contract);
     let worker = unused("W", contract);
     let raft = quote! { ::traitwire_raft::replicated };
-    let arms = tasks(service, extensions).map(|(_, method)| {
+    let arms = tasks(service).map(|(_, method)| {
         let Method { cfgs, constant, index, .. } = method;
         let methods = &service.names.methods;
         let ident = method.ident();
@@ -104,8 +104,8 @@ fn functions(service: &Service, extensions: &Extensions) -> TokenStream {
             #wire_name => ::core::option::Option::Some(#function),
         }
     });
-    let bound = extensions.has_tasks.then(|| quote! { : #worker_trait });
-    let function = extensions.has_tasks.then(|| {
+    let bound = service.has_tasks.then(|| quote! { : #worker_trait });
+    let function = service.has_tasks.then(|| {
         quote! {
             #[allow(unused_variables)]
             fn task_function(
@@ -149,19 +149,19 @@ fn written_parameters(item: &TraitItemFn) -> impl Iterator<Item = &syn::FnArg> {
 }
 
 /// The trait that the worker implements.
-fn worker_trait(service: &Service, extensions: &Extensions) -> TokenStream {
+fn worker_trait(service: &Service) -> TokenStream {
     let visibility = &service.visibility;
     let worker_trait = name(service, "Tasks");
     let docs = format!(
         " Does the outside work of [`{}`]. Each function runs at the leader, at least once for each task.",
         service.names.service
     );
-    let functions = tasks(service, extensions).map(|(_, method)| {
+    let functions = tasks(service).map(|(_, method)| {
         let attributes = &method.item.attrs;
         let signature = signature(method);
         quote! { #(#attributes)* #signature; }
     });
-    let broken = extensions.broken_tasks.iter().map(|item| {
+    let broken = service.broken_tasks.iter().map(|item| {
         let syn::Signature { ident, output, .. } = &item.sig;
         let parameters = written_parameters(item);
         quote! {
@@ -184,14 +184,14 @@ fn worker_trait(service: &Service, extensions: &Extensions) -> TokenStream {
 }
 
 /// The type whose methods start tasks, and the method `task` of the typed context.
-fn starter(service: &Service, extensions: &Extensions, context: &Ident) -> TokenStream {
+fn starter(service: &Service, context: &Ident) -> TokenStream {
     let visibility = &service.visibility;
     let stub = &service.names.stub;
     let descriptor = &service.names.descriptor;
     let starter = name(service, "TaskStarter");
     let docs =
         format!(" The tasks of [`{}`]. Each method starts one, and returns whether it is new.", service.names.service);
-    let methods = tasks(service, extensions).map(|(_, method)| {
+    let methods = tasks(service).map(|(_, method)| {
         let attributes = &method.item.attrs;
         let ident = method.ident();
         let constant = &method.constant;
@@ -205,7 +205,7 @@ fn starter(service: &Service, extensions: &Extensions, context: &Ident) -> Token
             }
         }
     });
-    let broken = extensions.broken_tasks.iter().map(|item| {
+    let broken = service.broken_tasks.iter().map(|item| {
         let ident = &item.sig.ident;
         let parameters = written_parameters(item);
         quote! { #[allow(unused_variables)] #visibility fn #ident(self, #(#parameters),*) -> bool { false } }
@@ -237,7 +237,7 @@ fn starter(service: &Service, extensions: &Extensions, context: &Ident) -> Token
 }
 
 /// A worker whose answers are closures. It exists if the runtime has the feature `testing`.
-fn mock(service: &Service, extensions: &Extensions) -> TokenStream {
+fn mock(service: &Service) -> TokenStream {
     let Service { runtime, visibility, .. } = service;
     let worker_trait = name(service, "Tasks");
     let mock = name(service, "TasksMock");
@@ -245,7 +245,7 @@ fn mock(service: &Service, extensions: &Extensions) -> TokenStream {
     let mut fields = Vec::new();
     let mut setters = Vec::new();
     let mut functions = Vec::new();
-    for (_, method) in tasks(service, extensions) {
+    for (_, method) in tasks(service) {
         let cfgs = &method.cfgs;
         let ident = method.ident();
         let setter = mock_setter(ident);

@@ -42,7 +42,7 @@ fn joined(others: &[String]) -> String {
 /// A compile-time assertion that the macro has computed the same fingerprint for the service as the scan.
 fn assertion(indexed: &IndexedService) -> String {
     let descriptor = descriptor(indexed);
-    let fingerprint = fingerprint::fingerprint(&indexed.service, &indexed.extensions);
+    let fingerprint = fingerprint::fingerprint(&indexed.service);
     let place = indexed.place();
     let name = &indexed.service.names.service;
     format!(

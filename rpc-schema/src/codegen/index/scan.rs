@@ -154,10 +154,9 @@ impl Scan {
         let mut item = item.clone();
         // The parser takes the options apart from the trait, and refuses a trait with a `#[cfg]`.
         item.attrs.retain(|attribute| !is_named(attribute.path(), "service") && !attribute.path().is_ident("cfg"));
-        if let Ok((service, extensions)) = crate::codegen::parse_with_extensions(attribute, item.to_token_stream()) {
+        if let Ok(service) = crate::codegen::parse(attribute, item.to_token_stream()) {
             self.index.services.push(IndexedService {
                 service,
-                extensions,
                 module: module.path.clone(),
                 cfgs: cfgs_of_all,
                 file: file.to_owned(),

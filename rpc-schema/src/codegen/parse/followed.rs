@@ -4,27 +4,21 @@
 use proc_macro2::Literal;
 use quote::format_ident;
 use syn::ext::IdentExt;
-use syn::{Ident, TraitItemFn, parse_quote};
+use syn::{TraitItemFn, parse_quote};
 
 use super::{Style, docs, method};
 use crate::codegen::diagnostics::Diagnostics;
-use crate::codegen::model::{Extensions, Method, Service, Stream, WireName};
+use crate::codegen::model::{Method, Service, Stream, WireName};
 use crate::codegen::names;
 
 /// The longest silence of these streams.
 const HEARTBEAT_MS: u64 = 5_000;
 
-/// Adds a streaming method for the service's `events`, if it has any, and one for each query in `live`. One whose name
+/// Adds a streaming method for the service's `events`, if it has any, and one for each live query. One whose name
 /// a written method has is reported instead. `index` is the first number that no method has.
-pub(super) fn add_streams(
-    service: &mut Service,
-    extensions: &Extensions,
-    live: &[Ident],
-    index: usize,
-    diagnostics: &mut Diagnostics,
-) {
-    let events = events_method(service, extensions, index, diagnostics);
-    let queries = service.methods.iter().filter(|method| live.contains(method.ident()));
+pub(super) fn add_streams(service: &mut Service, index: usize, diagnostics: &mut Diagnostics) {
+    let events = events_method(service, index, diagnostics);
+    let queries = service.methods.iter().filter(|method| method.is_live);
     // The stream of events has `index`, and the live queries follow it. Each stream is paired with its option's name.
     let followed = queries.zip(index + 1..).map(|(query, index)| ("live", live_method(service, query, index)));
     let streams: Vec<_> = followed.chain(events.map(|method| ("events", method))).collect();
@@ -44,14 +38,9 @@ pub(super) fn add_streams(
 }
 
 /// The method `events`, which is parsed as if the user had written it.
-fn events_method(
-    service: &Service,
-    extensions: &Extensions,
-    index: usize,
-    diagnostics: &mut Diagnostics,
-) -> Option<Method> {
-    let event = extensions.events.as_ref()?;
-    let client = extensions.client_crate();
+fn events_method(service: &Service, index: usize, diagnostics: &mut Diagnostics) -> Option<Method> {
+    let event = service.events.as_ref()?;
+    let client = service.client_crate();
     // `Style::Async` below lets it return a stream, which the methods of a replicated service cannot.
     let mut item: TraitItemFn = parse_quote! {
         #[doc = " Reports the events after a revision, or from now on."]
@@ -68,7 +57,7 @@ fn events_method(
         ) -> RpcResult<RpcStream<#client::replicated::Emitted<#event>>>;
     };
     let owner = super::Owner { name: &service.ident, prefix: &service.prefix, style: Style::Async, context: None };
-    let (mut method, _) = method::parse(index, &mut item, owner, diagnostics)?;
+    let mut method = method::parse(index, &mut item, owner, diagnostics)?;
     method.stream.as_mut()?.heartbeat_ms = HEARTBEAT_MS;
     Some(method)
 }
@@ -97,6 +86,11 @@ fn live_method(service: &Service, query: &Method, index: usize) -> Method {
     method.error = None;
     method.hedge_ms = None;
     method.item.sig.ident = ident;
+    // These options belong to the query alone.
+    method.is_live = false;
+    method.tool = None;
+    method.grpc_name = None;
+    method.written = None;
     method
 }
 

@@ -10,23 +10,12 @@ use super::output::{is_stream, output, plain_output, without_tonic};
 use super::parameters::{is_message, parameters};
 use super::types::{Role, check_owned, last_segment, owned, stream_item};
 use super::{Owner, Style, docs, effects, is_computed_doc};
-use crate::Idempotency;
 use crate::codegen::attributes::{MethodAttributes, is_rpc, reject_conditional, text_value};
 use crate::codegen::cfg::cfgs;
 use crate::codegen::diagnostics::Diagnostics;
 use crate::codegen::model::{Method, ParameterList, WireName};
 use crate::codegen::names;
-
-/// The options of a method that its model has no fields for.
-pub(super) struct Flags {
-    pub(super) frees_space: bool,
-    pub(super) is_timer: bool,
-    pub(super) is_live: bool,
-    pub(super) err_is_reply: bool,
-    pub(super) grpc: Option<LitStr>,
-    /// If it is a tool, whether it is opt-in.
-    pub(super) tool: Option<bool>,
-}
+use crate::{Idempotency, ToolOffer};
 
 /// Like [`parse`], for a method that the user has written. One that has errors and looks like a helper gets a single
 /// error instead, since turning it into an RPC is rarely what its author wants.
@@ -35,7 +24,7 @@ pub(super) fn parse_member(
     item: &mut TraitItemFn,
     owner: Owner<'_>,
     diagnostics: &mut Diagnostics,
-) -> Option<(Method, Flags)> {
+) -> Option<Method> {
     let before = diagnostics.count();
     let is_helper = owner.style == Style::Async && looks_like_helper(item);
     let parsed = parse(index, item, owner, diagnostics);
@@ -72,7 +61,7 @@ pub(super) fn parse(
     item: &mut TraitItemFn,
     owner: Owner<'_>,
     diagnostics: &mut Diagnostics,
-) -> Option<(Method, Flags)> {
+) -> Option<Method> {
     let Owner { name: service, prefix, style, context } = owner;
     reject_conditional(&mut item.attrs, diagnostics);
     let attributes = MethodAttributes::parse(&item.attrs, diagnostics);
@@ -107,6 +96,7 @@ pub(super) fn parse(
     }
     // An error in `timer`, `live` or the context leaves the signature usable, so the method stays in the model.
     effects::check(&item.sig, &attributes, owner, is_command, diagnostics);
+    // Its `live` and `tool` are then ignored, so that they cause no further errors.
     let is_valid = diagnostics.count() == before;
     let (reply, error) = output?;
     // The name of the struct for the parameters, unless the only one is the whole message.
@@ -122,7 +112,7 @@ pub(super) fn parse(
         diagnostics.report(&resume.argument, message);
         return None;
     }
-    let method = Method {
+    let mut method = Method {
         index: proc_macro2::Literal::usize_unsuffixed(index),
         cfgs: cfgs(&item.attrs),
         docs: docs(&item.attrs),
@@ -142,46 +132,42 @@ pub(super) fn parse(
         stream,
         error,
         is_infallible,
+        has_timer_option: attributes.timer.is_some() && style == Style::Replicated,
+        is_live: attributes.live.is_some() && is_valid,
+        frees_space: attributes.frees_space.is_some(),
+        err_is_reply: attributes.err_is_reply.is_some(),
+        tool: None,
+        grpc_name: attributes.grpc.clone(),
+        written: None,
     };
+    check_replicated_options(&method, &attributes, style, diagnostics);
+    if is_valid && let Some((option, is_opt_in)) = attributes.tool {
+        check_tool(&method, &option, diagnostics);
+        method.tool = Some(if is_opt_in { ToolOffer::OptIn } else { ToolOffer::Always });
+    }
+    Some(method)
+}
+
+/// Reports `frees_space` and `err_is_reply` on a method that cannot have them.
+fn check_replicated_options(
+    method: &Method,
+    attributes: &MethodAttributes,
+    style: Style,
+    diagnostics: &mut Diagnostics,
+) {
+    let is_query =
+        method.item.sig.receiver().is_some_and(|receiver| matches!(receiver.kind, ReceiverKind::Reference(_, _, None)));
     if let Some(option) = &attributes.frees_space
-        && (style == Style::Async || !is_command)
+        && (style == Style::Async || is_query)
     {
         diagnostics.report(option, "`frees_space` is for the `&mut self` methods of replicated services: remove it");
     }
-    let flags = flags(&method, attributes, style, is_valid, diagnostics);
-    Some((method, flags))
-}
-
-/// The options that `Method` has no fields for. Reports a `tool` that the method cannot be.
-///
-/// `is_valid` is false if an error in the method's `timer`, `live` or context has been reported. Then `live` and `tool`
-/// are ignored, so that they cause no further errors.
-fn flags(
-    method: &Method,
-    attributes: MethodAttributes,
-    style: Style,
-    is_valid: bool,
-    diagnostics: &mut Diagnostics,
-) -> Flags {
     if let Some(option) = &attributes.err_is_reply
         && !method.is_infallible
     {
         let message =
             "`err_is_reply` is for a method of a replicated service that returns an alias of `Result`: remove it";
         diagnostics.report(option, message);
-    }
-    let mut tool = None;
-    if is_valid && let Some((option, is_opt_in)) = attributes.tool {
-        check_tool(method, &option, diagnostics);
-        tool = Some(is_opt_in);
-    }
-    Flags {
-        frees_space: attributes.frees_space.is_some(),
-        is_timer: attributes.timer.is_some() && style == Style::Replicated,
-        is_live: attributes.live.is_some() && is_valid,
-        err_is_reply: attributes.err_is_reply.is_some(),
-        tool,
-        grpc: attributes.grpc,
     }
 }
 

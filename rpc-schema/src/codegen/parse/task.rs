@@ -13,18 +13,18 @@ use super::{Owner, Style, method};
 use crate::Idempotency;
 use crate::codegen::attributes::{MethodAttributes, TASK_OPTIONS};
 use crate::codegen::diagnostics::Diagnostics;
-use crate::codegen::model::{Extensions, Method, OUTCOME, Parameter, Task};
+use crate::codegen::model::{Method, OUTCOME, Parameter, Service, Task};
 use crate::codegen::names;
 
 /// The options that a task shares with other methods.
 const SHARED_OPTIONS: [&str; 3] = ["task", "name", "timeout"];
 
-/// Parses a method with the option `task`, and adds it to `extensions`. `None` if it has no usable signature.
+/// Parses a method with the option `task`, and adds it to the tasks of `service`. `None` if it has no usable signature.
 pub(super) fn parse(
     index: usize,
     item: &mut TraitItemFn,
     owner: Owner<'_>,
-    extensions: &mut Extensions,
+    service: &mut Service,
     diagnostics: &mut Diagnostics,
 ) -> Option<Method> {
     // `method::parse` reports the mistakes in the options.
@@ -50,16 +50,16 @@ pub(super) fn parse(
     } else {
         parsed = method::parse(index, item, Owner { style: Style::Async, context: None, ..owner }, diagnostics);
     }
-    let Some((method, _)) = parsed else {
-        extensions.broken_tasks.push(item.clone());
+    let Some(method) = parsed else {
+        service.broken_tasks.push(item.clone());
         return None;
     };
     if let Some(stream) = method.input_item() {
         diagnostics.report(stream, "the arguments of a task are stored, and cannot be a stream: take a `Vec`");
-        extensions.broken_tasks.push(item.clone());
+        service.broken_tasks.push(item.clone());
         return None;
     }
-    extensions.tasks.push(Task { ident: method.ident().clone(), options: attributes.task_options });
+    service.tasks.push(Task { ident: method.ident().clone(), options: attributes.task_options });
     Some(method)
 }
 
@@ -86,20 +86,15 @@ fn make_ordinary(item: &mut TraitItemFn, context: Option<&Ident>, diagnostics: &
 }
 
 /// Makes the `then` of each task a method that only the node calls. One that cannot be is reported and forgotten.
-/// `broken` has the methods that have errors of their own.
-pub(super) fn link_thens(
-    service: &Ident,
-    methods: &mut [Method],
-    broken: &[TraitItemFn],
-    extensions: &mut Extensions,
-    diagnostics: &mut Diagnostics,
-) {
-    for place in 0..extensions.tasks.len() {
-        let Some(name) = extensions.tasks[place].options.then.take() else { continue };
-        let task_name = &extensions.tasks[place].ident;
-        let Some(task) = methods.iter().find(|method| method.ident() == task_name).cloned() else { continue };
-        let Some(then) = methods.iter_mut().find(|method| *method.ident() == name) else {
-            let is_broken = broken.iter().chain(&extensions.broken_tasks).any(|item| item.sig.ident == name);
+pub(super) fn link_thens(service: &mut Service, diagnostics: &mut Diagnostics) {
+    // A `then` counts as taken only once it is linked, so all are taken out first.
+    let names: Vec<_> = service.tasks.iter_mut().map(|task| task.options.then.take()).collect();
+    for (place, name) in names.into_iter().enumerate() {
+        let Some(name) = name else { continue };
+        let task_name = &service.tasks[place].ident;
+        let Some(task) = service.methods.iter().find(|method| method.ident() == task_name).cloned() else { continue };
+        let Some(then) = service.methods.iter().position(|method| *method.ident() == name) else {
+            let is_broken = service.broken.iter().chain(&service.broken_tasks).any(|item| item.sig.ident == name);
             if !is_broken {
                 let signature = then_signature(&name, &task);
                 diagnostics.report(&name, format_args!("the trait has no method `{name}`: add `{signature}`"));
@@ -107,26 +102,24 @@ pub(super) fn link_thens(
             continue;
         };
         let before = diagnostics.count();
-        check_then(&name, &task, then, extensions, diagnostics);
+        check_then(&name, &task, &service.methods[then], service, diagnostics);
         if diagnostics.count() == before {
-            take_wire_form(service, &task, then);
-            extensions.timers.push(then.wire_name.text.clone());
-            extensions.tasks[place].options.then = Some(name);
+            take_wire_form(&service.ident, &task, &mut service.methods[then]);
+            service.tasks[place].options.then = Some(name);
         }
     }
 }
 
 /// Reports at most one reason why `then` cannot get the outcome of `task`. `option` is its name in the task's options.
 /// The compiler compares the types.
-fn check_then(option: &Ident, task: &Method, then: &Method, extensions: &Extensions, diagnostics: &mut Diagnostics) {
+fn check_then(option: &Ident, task: &Method, then: &Method, service: &Service, diagnostics: &mut Diagnostics) {
     let parameters = &then.parameters.list;
-    let written = extensions.written.iter().find(|(index, _)| index.to_string() == then.index.to_string());
-    let written = written.map(|(_, written)| written);
+    let written = then.written.as_ref();
     let with_options = written.iter().flat_map(|written| &written.sig.inputs).find_map(|input| match input {
         FnArg::Typed(input) => input.attrs.first(),
         FnArg::Receiver(_) => None,
     });
-    if extensions.is_run_by_node(then) {
+    if service.is_run_by_node(then) {
         let message =
             format_args!("`{option}` is a task, a timer or the `then` of another task: add a method for this");
         diagnostics.report(option, message);

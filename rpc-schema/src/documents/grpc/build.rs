@@ -12,11 +12,11 @@ use serde_json::Value;
 
 use super::kinds::{Kind, Mapped, Variant};
 use super::table::{Element, Field, Form, Integer, Label, Method, Table, Type};
+use crate::GrpcOptions;
 use crate::documents::proto::kinds::Json;
 use crate::documents::proto::messages::is_empty;
 use crate::documents::proto::names::{Names, type_name};
 use crate::documents::proto::{ProtoGap, forms};
-use crate::extensions::GrpcOptions;
 use crate::schema::{Definitions, Schema};
 use crate::{Catalogue, MethodDescriptor, Parameters, SchemaError, ServiceDescriptor};
 
@@ -33,7 +33,7 @@ impl Table {
         // By the address of the descriptor. Every server, client and document needs the table.
         static BUILT: Mutex<BTreeMap<usize, Result<Option<Table>, SchemaError>>> = Mutex::new(BTreeMap::new());
         let mut built = BUILT.lock().unwrap_or_else(PoisonError::into_inner);
-        let build = || match service.extensions().grpc() {
+        let build = || match service.grpc {
             Some(options) => Self::build(service, options).map(Some),
             None => Ok(None),
         };
@@ -130,8 +130,7 @@ impl Builder<'_> {
         if let Some(message) = &messages.error {
             error = Some(self.declare_method_message(self.mapped(&message.schema), &format!("{name}Error")));
         }
-        let takes_stream = catalogue.takes_stream(descriptor);
-        self.table.methods.push(Method { descriptor, names, takes_stream, request, response, error });
+        self.table.methods.push(Method { descriptor, names, request, response, error });
     }
 
     /// What the schema of a message is in Protobuf.

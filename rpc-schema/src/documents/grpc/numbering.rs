@@ -5,10 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::table::{Element, Field, Label, Table, Type};
+use crate::GrpcOptions;
 use crate::catalogue::field_numbers::{following, is_valid};
 use crate::catalogue::numbers::{Numbered, NumbersFile, ServiceNumbers, TypeNumbers};
 use crate::documents::proto::names::{Names, snake};
-use crate::extensions::GrpcOptions;
 
 impl Table {
     /// Numbers and names the fields of all types. The error says what is wrong.

@@ -83,7 +83,7 @@ impl Package {
         for Table { service, unrecorded, .. } in packages.iter().flat_map(|package| &package.tables) {
             let Some(field) = unrecorded.first() else { continue };
             let name = service.name;
-            if let Some((file, _)) = service.extensions().grpc().and_then(|options| options.numbers) {
+            if let Some((file, _)) = service.grpc.and_then(|options| options.numbers) {
                 return Err(SchemaError::Document(format!(
                     "{file} has no number for `{field}` of the service `{name}`: run `schema bless`, and build again"
                 )));

@@ -34,8 +34,6 @@ pub struct Method {
     pub descriptor: &'static MethodDescriptor,
     /// Its name in paths, and then those of its aliases.
     pub names: Vec<String>,
-    /// Whether the caller sends a stream of requests.
-    pub takes_stream: bool,
     /// The arguments.
     pub request: usize,
     /// The reply, or an item of it.

@@ -39,7 +39,7 @@ impl Package {
             if at > 0 {
                 text.line("");
             }
-            let request = message(method.request, method.takes_stream);
+            let request = message(method.request, method.descriptor.takes_stream);
             let declared = format!("{}({request})", method.names[0]);
             let declared = format!("{declared} returns ({})", message(method.response, descriptor.is_stream()));
             let docs = [&*descriptor.description(), &error.unwrap_or_default()];

@@ -42,7 +42,7 @@ impl Catalogue {
         if let Some(stream) = method.stream {
             badges.push(Badge::new("stream", if stream.resume.is_some() { "resumable stream" } else { "stream" }));
         }
-        if self.takes_stream(method) {
+        if method.takes_stream {
             badges.push(Badge::new("stream", "takes a stream"));
         }
         // Only the nodes of a cluster have roles. Any other server leaves that to its layers.

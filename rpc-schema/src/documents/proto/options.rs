@@ -23,8 +23,7 @@ impl FileOptions {
 
     /// The options of the package of `services`. Fails if two have different values for one.
     pub(in crate::documents) fn new(package: &str, services: &[&ServiceDescriptor]) -> Result<Self, SchemaError> {
-        let declared =
-            services.iter().filter_map(|service| Some((service.name, service.extensions().grpc()?.file_options)));
+        let declared = services.iter().filter_map(|service| Some((service.name, service.grpc?.file_options)));
         let declared: Vec<_> = declared.collect();
         // The value of an option, or `None` if no service sets it.
         let agreed = |option: &str| {

@@ -79,7 +79,7 @@ impl Method {
         let mut facts = facts(service, method);
         let bytes_form = catalogue.derived_document(arguments).as_ref().and_then(bytes::form_in);
         facts.extend(bytes_form.map(|form| format!("bytes_as={}", string(form))));
-        let input = if catalogue.takes_stream(method) {
+        let input = if method.takes_stream {
             facts.push("takes_items=True".to_owned());
             Input::Items(types.of_document(arguments))
         } else if let Some(fields) = types.fields(arguments) {

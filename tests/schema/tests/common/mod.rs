@@ -11,40 +11,17 @@ pub(crate) mod small;
 pub(crate) mod versions;
 
 use serde_json::Value;
-use traitwire_schema::{Catalogue, Compat, Idempotency, MethodDescriptor, Parameters, ServiceDescriptor, schema_of};
+use traitwire_schema::{Catalogue, MethodDescriptor, ServiceDescriptor};
 
 /// A method with nothing special: `METHOD.name` and what a test is about are replaced.
-pub(crate) const METHOD: MethodDescriptor = MethodDescriptor {
-    name: "method",
-    aliases: &[],
-    docs: "",
-    idempotency: Idempotency::None,
-    timeout_ms: None,
-    retries: None,
-    hedge_ms: None,
-    detach: true,
-    urgent: false,
-    deprecated: None,
-    parameters: Parameters::Message,
-    arguments: schema_of::<()>,
-    reply: schema_of::<()>,
-    stream: None,
-    error: None,
-};
+pub(crate) const METHOD: MethodDescriptor = MethodDescriptor::new("method");
 
 /// A service with nothing special.
 pub(crate) const SERVICE: ServiceDescriptor = ServiceDescriptor {
-    name: "Service",
-    prefix: "",
-    docs: "",
-    compat: Compat::Backward,
-    is_internal: false,
-    is_replicated: false,
-    methods: &[],
-    reserved: &[],
     fingerprint: 0xfeed,
     file: "src/services/service.rs",
     line: 7,
+    ..ServiceDescriptor::new("Service")
 };
 
 /// A service of these methods, made to last.

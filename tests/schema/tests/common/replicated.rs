@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use traitwire_schema::{
-    Catalogue, GrpcOptions, Idempotency, MethodDescriptor, Resume, ServiceDescriptor, ServiceExtensions,
-    StreamDescriptor, schema_of,
+    Catalogue, GrpcOptions, Idempotency, MethodDescriptor, Resume, ServiceDescriptor, StreamDescriptor, schema_of,
 };
 
 use super::{METHOD, SERVICE};
@@ -29,21 +28,14 @@ const GRPC: GrpcOptions = GrpcOptions {
     refuses_typos: false,
 };
 
-const ADD: MethodDescriptor = MethodDescriptor {
-    name: "counter.add",
-    timeout_ms: Some(2_000),
-    arguments: |generator| {
-        let extensions = ServiceExtensions::default().with_keep_keys(Duration::from_secs(600));
-        extensions.with_grpc(GRPC).offer("Counter", generator);
-        schema_of::<u32>(generator)
-    },
-    ..WRITE
-};
+const ADD: MethodDescriptor = MethodDescriptor { name: "counter.add", timeout_ms: Some(2_000), ..WRITE };
 
 const COUNTER: ServiceDescriptor = ServiceDescriptor {
     name: "Counter",
     prefix: "counter",
     is_replicated: true,
+    keep_keys: Duration::from_secs(600),
+    grpc: Some(GRPC),
     methods: &[
         &ADD,
         &MethodDescriptor { name: "counter.get", ..READ },
@@ -53,20 +45,11 @@ const COUNTER: ServiceDescriptor = ServiceDescriptor {
     ..SERVICE
 };
 
-const SUM: MethodDescriptor = MethodDescriptor {
-    name: "mail.sum",
-    arguments: |generator| {
-        ServiceExtensions::default().with_client_streams(&["mail.sum"]).offer("Mail", generator);
-        schema_of::<u32>(generator)
-    },
-    ..WRITE
-};
-
 const MAIL: ServiceDescriptor = ServiceDescriptor {
     name: "Mail",
     prefix: "mail",
     methods: &[
-        &SUM,
+        &MethodDescriptor { name: "mail.sum", takes_stream: true, ..WRITE },
         &MethodDescriptor { name: "mail.send", ..WRITE },
         &MethodDescriptor { name: "mail.mark", idempotency: Idempotency::Idempotent, ..WRITE },
         &MethodDescriptor { name: "mail.list", stream: Some(STREAM), ..READ },

@@ -1,12 +1,9 @@
 //! Programs with one replicated service, for the tests of `commands.rs`, `state.rs` and `versions.rs`.
 
-use std::cell::Cell;
-
-use schemars::{Schema, SchemaGenerator};
 use traitwire_schema::diff::{Finding, Severity};
 use traitwire_schema::{
     Catalogue, Compat, Contract, ErrorDescriptor, Idempotency, MethodDescriptor, Parameters, SchemaOf,
-    ServiceDescriptor, ServiceExtensions, schema_of,
+    ServiceDescriptor, schema_of,
 };
 
 use crate::common::{METHOD, SERVICE};
@@ -49,30 +46,26 @@ pub(super) const FIRST: Program = Program {
     error: None,
 };
 
-thread_local! {
-    /// The program whose extensions [`offer`] offers. A descriptor cannot hold a closure.
-    static CURRENT: Cell<Program> = const { Cell::new(FIRST) };
-}
-
-fn offer(generator: &mut SchemaGenerator) -> Schema {
-    let Program { name, version, oldest, atomic_since, state, timer, .. } = CURRENT.get();
-    let timer = timer.map(|arguments| &*Box::leak(Box::new(MethodDescriptor { name: "expire", arguments, ..METHOD })));
-    let extensions =
-        ServiceExtensions::default().with_versions(oldest, version).with_timers(Vec::from_iter(timer).leak());
-    let extensions = atomic_since.into_iter().fold(extensions, ServiceExtensions::with_atomic_since);
-    state.into_iter().fold(extensions, ServiceExtensions::with_state).offer(name, generator);
-    schema_of::<()>(generator)
-}
-
 impl Program {
-    /// The catalogue. It has the extensions of this program until the next call.
     pub(super) fn catalogue(self) -> Catalogue {
-        CURRENT.set(self);
-        let Self { name, prefix, compat, idempotency, parameters, arguments, reply, error, .. } = self;
-        let count = MethodDescriptor { name: "count", idempotency: Idempotency::ReadOnly, arguments: offer, ..METHOD };
+        let Self { idempotency, parameters, arguments, reply, error, .. } = self;
+        let count = MethodDescriptor { name: "count", idempotency: Idempotency::ReadOnly, ..METHOD };
         let method = MethodDescriptor { name: self.method, idempotency, parameters, arguments, reply, error, ..METHOD };
-        let methods = Vec::from([count, method].map(|method| &*Box::leak(Box::new(method)))).leak();
-        let service = ServiceDescriptor { name, prefix, compat, is_replicated: true, methods, ..SERVICE };
+        let timer = self.timer.map(|arguments| MethodDescriptor { name: "expire", arguments, ..METHOD });
+        let leak = |method| &*Box::leak(Box::new(method));
+        let service = ServiceDescriptor {
+            name: self.name,
+            prefix: self.prefix,
+            compat: self.compat,
+            is_replicated: true,
+            methods: Vec::from([count, method].map(leak)).leak(),
+            version: self.version,
+            oldest: self.oldest,
+            atomic_since: self.atomic_since,
+            state: self.state,
+            timers: Vec::from_iter(timer.map(leak)).leak(),
+            ..SERVICE
+        };
         Catalogue::new(&[Box::leak(Box::new(service))]).unwrap()
     }
 

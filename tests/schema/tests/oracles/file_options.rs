@@ -1,7 +1,7 @@
 //! The options of `.proto` files for Go, Java and C#.
 
 use expect_test::expect;
-use traitwire_schema::{Catalogue, GrpcOptions, MethodDescriptor, ServiceDescriptor, ServiceExtensions, schema_of};
+use traitwire_schema::{Catalogue, GrpcOptions, MethodDescriptor, ServiceDescriptor};
 
 use crate::common::{METHOD, SERVICE};
 use crate::proto::compiled;
@@ -19,16 +19,8 @@ macro_rules! service {
     ($name:literal in $package:literal $(, $option:ident = $value:literal)*) => {
         &ServiceDescriptor {
             name: $name,
-            methods: &[&MethodDescriptor {
-                name: $name,
-                arguments: |generator| {
-                    let file_options = &[$((stringify!($option), $value)),*];
-                    let grpc = GrpcOptions { name: $package, file_options, ..GRPC };
-                    ServiceExtensions::default().with_grpc(grpc).offer($name, generator);
-                    schema_of::<()>(generator)
-                },
-                ..METHOD
-            }],
+            methods: &[&MethodDescriptor { name: $name, ..METHOD }],
+            grpc: Some(GrpcOptions { name: $package, file_options: &[$((stringify!($option), $value)),*], ..GRPC }),
             ..SERVICE
         }
     };

@@ -330,12 +330,12 @@ fn a_methods_own_error_stands_in_its_response() {
 #[test]
 fn a_methods_own_error_is_shown_with_the_codes_that_its_type_chooses() {
     let error = ErrorDescriptor {
-        schema: schema_of::<hard::Error>,
         codes: || &[Code::NotFound, Code::Aborted],
         response: |_, error| {
             let code = if error.is_string() { "aborted" } else { "not_found" };
             Some(json!({ "code": code, "message": "", "details": [{ "error": error }] }))
         },
+        ..ErrorDescriptor::new(schema_of::<hard::Error>)
     };
     let coded = catalogue(&[Box::leak(Box::new(MethodDescriptor { error: Some(error), ..METHOD }))]);
     let operation = &coded.openapi()["paths"]["/method"]["post"];

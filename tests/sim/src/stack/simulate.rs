@@ -227,7 +227,7 @@ impl<R: Replicated> Simulation<R> {
     /// Lets the clients call as those in other languages do: at any node, with idempotency keys instead of sessions.
     /// They also send earlier commands again, which must get their first replies.
     pub fn with_idempotency_keys(self) -> Self {
-        Self { key_lifetime: R::services().iter().map(|service| service.extensions().keep_keys()).min(), ..self }
+        Self { key_lifetime: R::services().iter().map(|service| service.keep_keys).min(), ..self }
     }
 
     /// Adds an invariant, which must hold on every node after each command and timer. In an upgrade, it must hold once
@@ -323,7 +323,7 @@ impl<R: Replicated> Simulation<R> {
         let mut world = World::new(plan, program, witness.log.clone())?;
         let mut working = JoinSet::new();
         let streams = event_streams::<R>();
-        let has_timers = R::services().iter().any(|service| !service.extensions().timers().is_empty());
+        let has_timers = R::services().iter().any(|service| !service.timers.is_empty());
         let has_effects = has_timers || !streams.is_empty() || !self.while_leading.is_empty() || !R::tasks().is_empty();
         // Calls with names share no batches, so only some runs have them.
         (self.begin_work)(workers(&world, witness, has_effects && seed % 2 == 1, self.key_lifetime), &mut working);

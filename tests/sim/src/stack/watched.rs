@@ -34,7 +34,7 @@ pub(super) struct NewestInvariants<S> {
 impl<S> NewestInvariants<S> {
     pub(super) fn new<R: Replicated>(lists: &[Invariants<S>]) -> Self {
         let services = if lists.is_empty() { Vec::new() } else { R::services() };
-        let versions = services.into_iter().map(|service| (service, service.extensions().version())).collect();
+        let versions = services.into_iter().map(|service| (service, service.version)).collect();
         Self { lists: lists.to_vec(), versions }
     }
 

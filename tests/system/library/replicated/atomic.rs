@@ -151,5 +151,5 @@ trait Plain {
 /// Contracts and histories take the mark from there, to notice when the option comes or goes.
 #[test]
 fn a_service_with_no_other_option_is_described_as_atomic() {
-    assert_eq!(PLAIN_SERVICE.extensions().atomic_since(), Some(1));
+    assert_eq!(PLAIN_SERVICE.atomic_since, Some(1));
 }

@@ -6,7 +6,7 @@ use traitwire_contract::{TALLY_SERVICE, TallyServer, TallyStub};
 
 #[tokio::test]
 async fn the_feature_brings_the_state_the_events_and_the_timers() {
-    assert!(TALLY_SERVICE.extensions().state().is_some());
+    assert!(TALLY_SERVICE.state.is_some());
     let server = TallyServer::local(0_i64);
     let tally = TallyStub::new(server.client());
     assert_eq!(tally.add(2).await, Ok(2));

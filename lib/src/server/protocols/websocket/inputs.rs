@@ -73,7 +73,7 @@ impl Inputs {
     /// the handler, or `None` for any other request. Fails if too many streams from callers are open.
     pub(super) fn open(&mut self, state: &ServerState, request: &Request<'_>) -> RpcResult<Option<StreamSlot>> {
         let lacks_params = request.params.is_none_or(|params| params == "[]" || params == "null");
-        let opens = lacks_params && state.method(&request.method).is_some_and(|method| state.takes_stream(method));
+        let opens = lacks_params && state.method(&request.method).is_some_and(|method| method.takes_stream);
         if !opens {
             return Ok(None);
         }
