@@ -19,7 +19,6 @@
 mod conflict;
 mod derive;
 pub(crate) mod extensions;
-pub(crate) mod field_numbers;
 pub(crate) mod fingerprint;
 mod identity;
 mod info;
@@ -36,8 +35,6 @@ use serde_json::Value;
 
 use conflict::wire_name_conflicts;
 use derive::{READ, Root, WRITE, derive};
-pub use field_numbers::FieldNumbers;
-pub(crate) use field_numbers::MessageNumbers;
 use identity::{Types, retargeted};
 pub use info::DocumentInfo;
 pub(crate) use info::Token;

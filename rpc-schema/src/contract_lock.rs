@@ -10,10 +10,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::SchemaError;
-use crate::catalogue::FieldNumbers;
 use crate::compat::{Contract, check_format};
 use crate::diff::{Finding, History, Rule, Severity, compare};
-use crate::documents::proto::{record_numbers, undocumented_files};
 
 /// The format of a lock file, unless its contract has format 2. Then the lock has format 2 too.
 pub const CONTRACT_LOCK_FORMAT: u32 = 1;
@@ -34,9 +32,6 @@ pub struct ContractLock {
     /// The release in which each deprecated method became deprecated.
     #[serde(default)]
     pub deprecated: BTreeMap<String, String>,
-    /// The numbers of all fields in `.proto` files. A lock of an earlier version may lack them.
-    #[serde(default, skip_serializing_if = "FieldNumbers::is_empty")]
-    pub field_numbers: FieldNumbers,
     /// The contract that was approved last.
     pub contract: Contract,
 }
@@ -85,10 +80,9 @@ impl ContractLock {
             accepted: Vec::new(),
             reserved: BTreeSet::new(),
             deprecated: BTreeMap::new(),
-            field_numbers: FieldNumbers::default(),
             contract: contract.clone(),
         };
-        // This records the release, the deprecated methods and the field numbers.
+        // This records the release and the deprecated methods.
         lock.replace(contract, release);
         lock
     }
@@ -105,7 +99,7 @@ impl ContractLock {
         found.strip_prefix(&current).map(Path::to_owned).unwrap_or(found)
     }
 
-    /// Reads a lock file.
+    /// Reads a lock file. Members that it does not know are ignored, such as the `field_numbers` of releases before 0.2.
     ///
     /// # Errors
     /// Fails if the document has another format, or is not a lock.
@@ -114,16 +108,7 @@ impl ContractLock {
         let contract = document.get("contract").unwrap_or(&Value::Null);
         // The contract has a format and checks of its own.
         Contract::from_json(contract)?;
-        let lock = Self::deserialize(document);
-        let lock = lock.map_err(|error| SchemaError::Document(format!("it is not a valid lock: {error}")))?;
-        lock.field_numbers.check()?;
-        Ok(lock)
-    }
-
-    /// The approved contract as Protobuf files, as [`Catalogue::proto_files`](crate::Catalogue::proto_files) returns
-    /// them, but without documentation. Tools such as `buf breaking` compare those of later versions with them.
-    pub fn proto_files(&self) -> Vec<(String, String)> {
-        undocumented_files(&self.contract, &self.field_numbers)
+        Self::deserialize(document).map_err(|error| SchemaError::Document(format!("it is not a valid lock: {error}")))
     }
 
     /// The text of the lock file.
@@ -174,7 +159,7 @@ impl ContractLock {
     }
 
     /// Makes `contract` the approved one of `release`. Also records what a contract does not say: the names of removed
-    /// methods, the release in which each method became deprecated, and the Protobuf field numbers.
+    /// methods, and the release in which each method became deprecated.
     fn replace(&mut self, contract: Contract, release: &str) {
         if self.releases.last().is_none_or(|last| last != release) {
             self.releases.push(release.to_owned());
@@ -189,10 +174,6 @@ impl ContractLock {
             (method.name.clone(), since.unwrap_or_else(|| release.to_owned()))
         });
         self.deprecated = deprecated.collect();
-        // An earlier version may have written the lock without Protobuf field numbers. The old contract is numbered
-        // first, so that its fields keep the numbers that they had.
-        record_numbers(&mut self.field_numbers, &self.contract);
-        record_numbers(&mut self.field_numbers, &contract);
         self.format = contract.format.max(CONTRACT_LOCK_FORMAT);
         self.contract = contract;
     }

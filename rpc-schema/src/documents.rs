@@ -15,7 +15,6 @@ mod names;
 mod openapi;
 mod openrpc;
 mod outline;
-pub(crate) mod proto;
 mod python;
 mod samples;
 mod state;
@@ -31,15 +30,13 @@ use serde_json::{Value, json};
 use crate::{Catalogue, StreamDescriptor};
 
 pub use html::html_policy;
-pub use proto::{ConnectMethod, ProtoGap};
 pub use tools::Tool;
 
 impl Catalogue {
     /// All documents as files, for people and programs that have no server to ask: the path and the text of each. These
     /// are `client.py`, `client.ts`, `docs.html`, `schema.md` and, as indented JSON, `contract.json`, `index.json`,
-    /// `openapi.json`, `openapi-3.0.json`, `openapi-3.1.json`, `openrpc.json` and `types/Name.json`, those of
-    /// [`Catalogue::proto_files`] below `proto/`, and those of [`Catalogue::grpc_files`] below `grpc/` unless it fails.
-    /// A program with tools also has `tools.json`.
+    /// `openapi.json`, `openapi-3.0.json`, `openapi-3.1.json`, `openrpc.json` and `types/Name.json`, and those of
+    /// [`Catalogue::grpc_files`] below `grpc/` unless it fails. A program with tools also has `tools.json`.
     pub fn files(&self) -> Vec<(String, String)> {
         let file = |path: &str, document: &Value| (path.to_owned(), text::pretty(document) + "\n");
         let mut files = vec![
@@ -56,9 +53,6 @@ impl Catalogue {
         ];
         if let Some(tools) = self.tool_list() {
             files.push(file("tools.json", &tools));
-        }
-        for (path, text) in self.proto_files() {
-            files.push((format!("proto/{path}"), text));
         }
         for (path, text) in self.grpc_files().unwrap_or_default() {
             files.push((format!("grpc/{path}"), text));

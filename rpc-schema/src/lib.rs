@@ -80,7 +80,7 @@ mod variants;
 pub use arguments::ArgumentRules;
 pub use arguments::argument_fields;
 #[cfg(feature = "documents")]
-pub use catalogue::{Catalogue, DocumentInfo, FieldNumbers, Message, Messages};
+pub use catalogue::{Catalogue, DocumentInfo, Message, Messages};
 pub use code::Code;
 #[cfg(feature = "documents")]
 pub use compat::{CONTRACT_FORMAT, Contract, Exchange, MethodContract, ServiceContract, diff};
@@ -93,7 +93,7 @@ pub use descriptor::{
 #[doc(hidden)]
 pub use descriptor::{GrpcOptions, MessageDecoder};
 #[cfg(feature = "documents")]
-pub use documents::{ConnectMethod, ProtoGap, html_policy};
+pub use documents::html_policy;
 #[cfg(feature = "documents")]
 #[doc(hidden)]
 pub use documents::{Tool, grpc};

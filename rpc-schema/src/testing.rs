@@ -31,19 +31,17 @@ use crate::{BlessError, Catalogue, Contract, ContractLock, key_kind};
 const COMMAND: &str = "cargo run -- schema";
 
 /// Checks that `directory` contains the current documents of the services, as `schema export DIR` writes them, and no
-/// documents of methods and types that no longer exist. The fields in `.proto` files have the numbers of the lock at
-/// [`ContractLock::default_path`], if there is one.
+/// documents of methods and types that no longer exist.
 ///
 /// # Panics
-/// Panics if a document is missing, differs, or describes nothing anymore, or if the lock cannot be read.
+/// Panics if a document is missing, differs, or describes nothing anymore.
 #[track_caller]
 pub fn assert_documents_are_fresh(services: impl TryInto<Catalogue, Error: Display>, directory: impl AsRef<Path>) {
     assert_documents_are_fresh_except(services, directory, &[]);
 }
 
-/// Panics unless `directory` has the files that `schema export` would write now, and no obsolete ones. Protobuf field
-/// numbers come from the default lock file, if there is one. The `ignored` paths, relative to `directory`, are not
-/// checked. For this project's own tests.
+/// Panics unless `directory` has the files that `schema export` would write now, and no obsolete ones. The `ignored`
+/// paths, relative to `directory`, are not checked. For this project's own tests.
 #[doc(hidden)]
 #[track_caller]
 pub fn assert_documents_are_fresh_except(
@@ -52,13 +50,7 @@ pub fn assert_documents_are_fresh_except(
     ignored: &[&str],
 ) {
     let directory = directory.as_ref();
-    let lock = ContractLock::default_path();
-    let catalogue = catalogue(services);
-    let files = if lock.exists() {
-        catalogue.with_field_numbers(read_lock(&lock).field_numbers).files()
-    } else {
-        catalogue.files()
-    };
+    let files = catalogue(services).files();
     let is_stale = |(path, text): &&(String, String)| {
         fs::read_to_string(directory.join(path)).ok().as_deref() != Some(text.as_str())
     };
@@ -73,7 +65,7 @@ pub fn assert_documents_are_fresh_except(
     let fresh: BTreeSet<_> = files.iter().map(|(path, _)| directory.join(path)).collect();
     // Only these subdirectories are searched, since an export writes no others.
     let mut found: Vec<_> = entries(directory).filter(|path| path.is_file()).collect();
-    for subdirectory in ["types", "proto", "grpc"] {
+    for subdirectory in ["types", "grpc"] {
         found.extend(files_below(&directory.join(subdirectory)));
     }
     let is_ignored = |path: &PathBuf| ignored.iter().any(|name| *path == directory.join(name));

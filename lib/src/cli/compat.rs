@@ -11,9 +11,7 @@ use traitwire_schema::diff::{Finding, History, Report, Style, compare};
 use traitwire_schema::grpc::Package;
 use traitwire_schema::node_services::is_node_service;
 use traitwire_schema::text::json_mistake;
-use traitwire_schema::{
-    Allowance, BlessError, Catalogue, Contract, ContractLock, ProtoGap, SchemaError, ServiceDescriptor,
-};
+use traitwire_schema::{Allowance, BlessError, Contract, ContractLock};
 
 use super::application::{Application, command_line_of};
 use super::arguments::{HidingPassword, server_url};
@@ -56,7 +54,7 @@ pub(super) enum Compat {
     },
     /// Compare the services of this binary with the lock file.
     ///
-    /// Also lists the places where Protobuf has no type for exactly the JSON of a message, which breaks nothing.
+    /// Also lists the places where Protobuf has no type for exactly the JSON of a gRPC service, which breaks nothing.
     ///
     /// Exit codes: 0 no promise is broken; 1 a promise is broken; 2 wrong usage, or the lock file cannot be read.
     Check {
@@ -203,7 +201,7 @@ fn check(application: &Application<'_>, lock: &LockFile, output: &Output) -> Res
         note(format_args!("the services have compatible changes that the lock file lacks: record them with `{bless}`"));
     }
     // A gap is a place in a message for which Protobuf has no exact type.
-    let mut gaps = connect_gaps(application.catalogue.services()).map_err(unreadable)?;
+    let mut gaps = Vec::new();
     // A table describes one gRPC service.
     for table in packages.into_iter().flat_map(|package| package.tables) {
         if let Some(field) = table.unrecorded.first() {
@@ -222,13 +220,6 @@ fn check(application: &Application<'_>, lock: &LockFile, output: &Output) -> Res
         ));
     }
     Ok(code)
-}
-
-/// The untyped places in the `.proto` files for Connect. Services with the option `grpc` are left out: their clients
-/// use the gRPC files, which have more exact types.
-fn connect_gaps(services: &[&'static ServiceDescriptor]) -> Result<Vec<ProtoGap>, SchemaError> {
-    let without_grpc: Vec<_> = services.iter().copied().filter(|service| service.grpc.is_none()).collect();
-    Ok(Catalogue::new(&without_grpc)?.proto_gaps())
 }
 
 /// Runs `schema bless`: writes the contract of this binary to the lock file, and updates the files that record the
@@ -451,29 +442,5 @@ impl Fetch {
         };
         let document = fetch_blocking(&self.http, &url, self.timeout);
         document.map_err(|error| unreadable(format!("cannot fetch the contract: {error}")))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Catalogue, connect_gaps};
-    use crate::RpcResult;
-
-    #[crate::service(crate = "crate", grpc = "typed.v1")]
-    trait Typed: Send + Sync {
-        async fn rows(&self) -> RpcResult<(String, bool)>;
-    }
-
-    #[crate::service(crate = "crate")]
-    trait Plain: Send + Sync {
-        async fn columns(&self) -> RpcResult<(String, bool)>;
-    }
-
-    #[test]
-    fn gaps_of_the_connect_mapping_are_listed_only_for_services_without_grpc() {
-        let plain = Catalogue::new(&[&PLAIN_SERVICE]).unwrap().proto_gaps();
-        assert!(!plain.is_empty(), "the Connect mapping has no type for tuples");
-        assert_eq!(connect_gaps(&[&TYPED_SERVICE, &PLAIN_SERVICE]).unwrap(), plain);
-        assert!(connect_gaps(&[&TYPED_SERVICE]).unwrap().is_empty());
     }
 }

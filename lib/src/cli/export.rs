@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use traitwire_schema::Catalogue;
 
-use super::compat::LockFile;
 use super::failure::Failure;
 use super::output::print_text;
 
@@ -12,27 +11,15 @@ use super::output::print_text;
 const STANDARD_OUTPUT: &str = "-";
 
 /// The options that write a single document.
-const FILES: [&str; 11] = [
-    "grpc",
-    "html",
-    "markdown",
-    "openapi",
-    "openapi_3_0",
-    "openapi_3_1",
-    "openrpc",
-    "proto",
-    "python",
-    "tools",
-    "typescript",
-];
+const FILES: [&str; 10] =
+    ["grpc", "html", "markdown", "openapi", "openapi_3_0", "openapi_3_1", "openrpc", "python", "tools", "typescript"];
 
 /// Write the API descriptions of this binary's services to files.
 ///
 /// With DIR, all API descriptions are written to that directory. An option writes a single one to FILE, or to standard
-/// output if FILE is missing or `-`. The fields in `.proto` files have the numbers that the lock file keeps, if there
-/// is one.
+/// output if FILE is missing or `-`.
 ///
-/// Exit codes: 0 done; 1 a file cannot be written; 2 wrong usage, or the lock file cannot be read.
+/// Exit codes: 0 done; 1 a file cannot be written; 2 wrong usage.
 #[derive(Debug, clap::Args)]
 pub(super) struct Export {
     /// The directory for all API descriptions. It is created if it does not exist.
@@ -59,9 +46,6 @@ pub(super) struct Export {
     /// Write the OpenRPC document.
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STANDARD_OUTPUT)]
     openrpc: Option<PathBuf>,
-    /// Write the `.proto` files for Connect in JSON, one for each service, and the settings of `buf` for them.
-    #[arg(long, value_name = "DIR", hide = true)]
-    proto: Option<PathBuf>,
     /// Write the Python types and client.
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STANDARD_OUTPUT)]
     python: Option<PathBuf>,
@@ -76,8 +60,6 @@ pub(super) struct Export {
     /// They lack the services for operators and nodes, and have the form that strict validators and generators accept.
     #[arg(long)]
     public: bool,
-    #[command(flatten)]
-    lock: LockFile,
 }
 
 impl Export {
@@ -95,12 +77,7 @@ impl Export {
             ("client.py", &self.python),
             ("client.ts", &self.typescript),
         ];
-        // The `.proto` files use the field numbers that the lock file has recorded, if there is one.
-        let catalogue = match self.lock.read()? {
-            Some(lock) => catalogue.clone().with_field_numbers(lock.field_numbers),
-            None => catalogue.clone(),
-        };
-        let catalogue = if self.public { catalogue.public() } else { catalogue };
+        let catalogue = if self.public { catalogue.public() } else { catalogue.clone() };
         // An option that asks for a description without content is an error, before any file is written.
         let grpc_files = catalogue.grpc_files().map_err(Failure::usage)?;
         if self.grpc.is_some() && grpc_files.is_empty() {
@@ -115,13 +92,10 @@ impl Export {
                 write_file(&directory.join(&path), &text)?;
                 names += &format!("{path}\n");
             }
-            // `--proto` and `--grpc` each receive the files of one subdirectory, without its name in their paths.
-            for (directory, subdirectory) in [(&self.proto, "proto/"), (&self.grpc, "grpc/")] {
-                if let Some(directory) = directory
-                    && let Some(path) = path.strip_prefix(subdirectory)
-                {
-                    write_file(&directory.join(path), &text)?;
-                }
+            if let Some(directory) = &self.grpc
+                && let Some(path) = path.strip_prefix("grpc/")
+            {
+                write_file(&directory.join(path), &text)?;
             }
             let wanted = single.iter().find(|(name, _)| *name == path).and_then(|(_, file)| file.as_deref());
             match wanted {

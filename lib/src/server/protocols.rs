@@ -4,7 +4,6 @@
 
 mod batch;
 mod body;
-mod connect;
 #[cfg(feature = "grpc")]
 mod grpc;
 #[cfg(not(feature = "grpc"))]

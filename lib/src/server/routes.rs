@@ -8,8 +8,8 @@ mod reflection;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
+use traitwire_schema::ServiceDescriptor;
 use traitwire_schema::grpc::Package;
-use traitwire_schema::{MethodDescriptor, ServiceDescriptor};
 
 use self::health::{HEALTH_SERVICE, HealthServer, Readiness};
 use self::reflection::{
@@ -68,12 +68,6 @@ impl Routes {
     pub(super) fn all_paths(&self) -> impl Iterator<Item = &str> {
         let standard = self.standard.get_or_init(|| self.derive_standard());
         self.paths().chain(standard.keys().map(String::as_str))
-    }
-
-    /// The path of a method, if its service has the option `grpc`.
-    pub(super) fn path_of(&self, method: &MethodDescriptor) -> Option<String> {
-        let route = self.own.values().find(|route| route.method.descriptor().name == method.name)?;
-        route.method.paths().next()
     }
 
     /// Builds the routes of health and reflection, except for packages that the server has itself.

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::names::pascal;
-use crate::{Catalogue, FieldNumbers, ServiceDescriptor};
+use crate::{Catalogue, ServiceDescriptor};
 
 /// The name of the security scheme in OpenAPI documents.
 const BEARER: &str = "bearer";
@@ -30,7 +30,6 @@ pub struct DocumentInfo {
     description: Option<String>,
     servers: Vec<String>,
     token: Token,
-    field_numbers: FieldNumbers,
     /// What the public documents say instead.
     public: Option<Box<Self>>,
 }
@@ -105,18 +104,7 @@ impl DocumentInfo {
     }
 
     pub(super) fn for_public(&self) -> Self {
-        let public = self.public.as_deref().unwrap_or(self);
-        Self { field_numbers: self.field_numbers.clone(), ..public.clone() }
-    }
-
-    /// Sets the numbers of fields in `.proto` files: those that the lock keeps, [`ContractLock::field_numbers`]. By
-    /// default, fields are numbered in the order of their declaration.
-    ///
-    /// [`ContractLock::field_numbers`]: crate::ContractLock::field_numbers
-    #[must_use]
-    pub fn field_numbers(mut self, numbers: FieldNumbers) -> Self {
-        self.field_numbers = numbers;
-        self
+        self.public.as_deref().unwrap_or(self).clone()
     }
 
     /// The URLs of the servers, as OpenAPI and OpenRPC describe them.
@@ -153,18 +141,6 @@ impl Catalogue {
     pub fn with_info(mut self, info: DocumentInfo) -> Self {
         self.info = info;
         self
-    }
-
-    /// The catalogue with other numbers of fields in `.proto` files. See [`DocumentInfo::field_numbers`].
-    #[must_use]
-    pub fn with_field_numbers(mut self, numbers: FieldNumbers) -> Self {
-        self.info.field_numbers = numbers;
-        self
-    }
-
-    /// The numbers of fields that are known.
-    pub(crate) fn field_numbers(&self) -> &FieldNumbers {
-        &self.info.field_numbers
     }
 
     /// The title of the documents. By default, these are the names of all services that they describe.

@@ -101,18 +101,8 @@ pub enum Exchange {
 impl Contract {
     /// The contract of all services of a catalogue.
     pub fn new(catalogue: &Catalogue) -> Self {
-        Self::with_schemas(catalogue, ordered)
-    }
-
-    /// The contract with schemas that keep their documentation.
-    pub(crate) fn documented(catalogue: &Catalogue) -> Self {
-        Self::with_schemas(catalogue, Value::clone)
-    }
-
-    /// The contract with `convert` applied to each schema.
-    fn with_schemas(catalogue: &Catalogue, convert: fn(&Value) -> Value) -> Self {
-        let services = catalogue.services().iter().map(|service| service_contract(catalogue, service, convert));
-        let types = catalogue.types().iter().map(|(name, schema)| (name.clone(), convert(schema)));
+        let services = catalogue.services().iter().map(|service| service_contract(catalogue, service));
+        let types = catalogue.types().iter().map(|(name, schema)| (name.clone(), ordered(schema)));
         // The entries of `types` that are not types, such as versions and tools.
         let extensions = catalogue.recorded_extensions();
         Self {
@@ -242,12 +232,8 @@ pub(crate) fn check_format(document: &Value, kind: &str) -> Result<(), SchemaErr
     }
 }
 
-fn service_contract(
-    catalogue: &Catalogue,
-    service: &ServiceDescriptor,
-    convert: fn(&Value) -> Value,
-) -> ServiceContract {
-    let methods = service.methods.iter().map(|method| method_contract(catalogue, service, method, convert));
+fn service_contract(catalogue: &Catalogue, service: &ServiceDescriptor) -> ServiceContract {
+    let methods = service.methods.iter().map(|method| method_contract(catalogue, service, method));
     ServiceContract {
         name: service.name.to_owned(),
         prefix: service.prefix.to_owned(),
@@ -257,13 +243,8 @@ fn service_contract(
     }
 }
 
-/// The contract of one method, with `convert` applied to the schemas of its messages.
-fn method_contract(
-    catalogue: &Catalogue,
-    service: &ServiceDescriptor,
-    method: &MethodDescriptor,
-    convert: fn(&Value) -> Value,
-) -> MethodContract {
+/// The contract of one method.
+fn method_contract(catalogue: &Catalogue, service: &ServiceDescriptor, method: &MethodDescriptor) -> MethodContract {
     let messages = catalogue.messages(method);
     MethodContract {
         name: method.name.to_owned(),
@@ -274,9 +255,9 @@ fn method_contract(
         deprecated: method.deprecated.map(str::to_owned),
         parameters: catalogue.fields(&messages.arguments).map(|fields| fields.names()),
         accepts_value: matches!(method.parameters, Parameters::Fields(&[_])),
-        arguments: convert(&messages.arguments.schema),
-        reply: convert(&messages.reply.schema),
-        error: messages.error.as_ref().map(|error| convert(&error.schema)),
+        arguments: ordered(&messages.arguments.schema),
+        reply: ordered(&messages.reply.schema),
+        error: messages.error.as_ref().map(|error| ordered(&error.schema)),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The typed mapping of services to Protobuf, for those with the option `grpc`.
+//! The mapping of services to Protobuf, for those with the option `grpc`.
 //!
 //! A [`Table`] says for one service what each part of its JSON is in Protobuf. The transcoder, the `.proto` files and
 //! the descriptors for reflection all follow it. `kinds.rs` chooses the types, `build.rs` collects them, `numbering.rs`
@@ -8,23 +8,30 @@
 //! each field, so that the numbers survive changes of the Rust types. The macro embeds its text at compile time.
 
 mod build;
+mod forms;
 mod kinds;
+mod names;
 mod numbering;
+mod options;
 mod package;
 mod table;
 mod text;
+mod unwrap;
+mod writer;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+pub use options::FileOptions;
 pub use package::Package;
-pub use table::{Element, Field, Form, Integer, Label, Method, Table, Type};
+pub use table::{Element, Field, Form, Integer, Label, Method, ProtoGap, Table, Type};
 
-use super::proto::BUF_SETTINGS;
-pub use super::proto::options::FileOptions;
 use crate::catalogue::numbers::{NumbersFile, Protocols};
 use crate::{Catalogue, SchemaError};
+
+/// The settings of `buf` for the files.
+const BUF_SETTINGS: &str = include_str!("grpc/buf.yaml");
 
 impl Catalogue {
     /// The services with the option `grpc` as a module of Protobuf files: the path and the text of each. A package has

@@ -245,15 +245,13 @@ impl Catalogue {
         )
     }
 
-    /// The path and the name of each `.proto` file for gRPC, or else of each for Connect.
+    /// The path and the name of each `.proto` file.
     fn proto_links(&self) -> Vec<(String, String)> {
-        let grpc_files = self.grpc_files().unwrap_or_default();
-        let directory = if grpc_files.is_empty() { "proto" } else { "grpc" };
-        let files = if grpc_files.is_empty() { self.proto_files() } else { grpc_files };
+        let files = self.grpc_files().unwrap_or_default();
         let mut links = Vec::new();
         for (path, _) in files.iter().filter(|(path, _)| path.ends_with(".proto")) {
             let name = path.rsplit('/').next().unwrap_or(path);
-            links.push((format!("{directory}/{path}"), name.to_owned()));
+            links.push((format!("grpc/{path}"), name.to_owned()));
         }
         links
     }

@@ -292,23 +292,14 @@ async fn the_request_chooses_the_encoding() {
     assert!(single.starts_with("HTTP/1.1 200"), "{single}");
 }
 
-/// There, integers of 64 bits are strings, and fields that are zero may be absent.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_connect_protocol_has_its_own_paths_and_json() {
+async fn a_service_without_grpc_has_no_paths_in_connect() {
     let url = serve(HttpServer::new(JournalServer::new(Paper::default()))).await;
-    let path = |method: &str| format!("traitwire.journal.Journal/{method}");
-    let single = raw(&url, post(&path("Newest"), "content-type: application/json\r\n", "{}"), "\"9\"").await;
-    assert!(single.starts_with("HTTP/1.1 200") && single.ends_with("\r\n\r\n\"9\""), "{single}");
-    let stream = async |method: &str, message: &str| {
-        let envelope = format!("\0\0\0\0{}{message}", char::from(u8::try_from(message.len()).unwrap()));
-        raw(&url, post(&path(method), "content-type: application/connect+json\r\n", &envelope), "}\r\n0\r\n").await
-    };
-    let items = stream("Follow", r#"{"after":"8"}"#).await;
-    assert!(items.contains(r#""revision":"9""#) && !items.contains(r#""revision":"8""#), "{items}");
-    let failed = stream("Fail", "{}").await;
-    assert!(failed.contains(r#"{"error":"#) && !failed.contains("missing field"), "{failed}");
-    let nowhere = raw(&url, post(&path("Older"), "", "{}"), "}").await;
-    assert!(nowhere.starts_with("HTTP/1.1 404"), "{nowhere}");
+    for (method, media_type, body) in [("Newest", "json", "{}"), ("Follow", "connect+json", "\0\0\0\0\x02{}")] {
+        let path = format!("traitwire.journal.Journal/{method}");
+        let refusal = raw(&url, post(&path, &format!("content-type: application/{media_type}\r\n"), body), "}").await;
+        assert!(refusal.starts_with("HTTP/1.1 404") && refusal.contains(&path), "{refusal}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,7 +7,7 @@ mod common;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use traitwire_schema::{Catalogue, ContractLock};
+use traitwire_schema::Catalogue;
 
 use self::common::awkward::awkward;
 use self::common::feed::feed;
@@ -16,7 +16,6 @@ use self::common::many::many;
 use self::common::pythonic::pythonic;
 use self::common::replicated::{commands, replicated};
 use self::common::small::kv;
-use self::common::versions::{self, Version};
 
 fn main() -> io::Result<()> {
     let folders: Vec<_> = std::env::args_os().skip(1).map(PathBuf::from).collect();
@@ -24,7 +23,7 @@ fn main() -> io::Result<()> {
         return Err(io::Error::other("name a folder for the documents, and one for the .proto files"));
     };
     write_documents(documents)?;
-    write_proto(proto)
+    write(proto, replicated().grpc_files().map_err(io::Error::other)?)
 }
 
 fn write_documents(folder: &Path) -> io::Result<()> {
@@ -45,20 +44,6 @@ fn write_documents(folder: &Path) -> io::Result<()> {
 
 fn write_clients(folder: &Path, name: &str, catalogue: &Catalogue) -> io::Result<()> {
     write(folder, [(format!("{name}.ts"), catalogue.typescript()), (format!("{name}.py"), catalogue.python())])
-}
-
-fn write_proto(folder: &Path) -> io::Result<()> {
-    for (name, catalogue) in [("small", kv()), ("hard", hard()), ("awkward", awkward()), ("feed", feed())] {
-        write(&folder.join(name), catalogue.proto_files())?;
-    }
-    write(&folder.join("grpc"), replicated().grpc_files().map_err(io::Error::other)?)?;
-    let lock = ContractLock::new(versions::contract(Version::First), "1");
-    write(&folder.join("lock"), lock.proto_files())?;
-    for (name, version) in [("compatible", Version::Second), ("breaking", Version::Broken)] {
-        let catalogue = versions::catalogue(version).with_field_numbers(lock.field_numbers.clone());
-        write(&folder.join(name), catalogue.proto_files())?;
-    }
-    Ok(())
 }
 
 fn write(folder: &Path, files: impl IntoIterator<Item = (String, String)>) -> io::Result<()> {

@@ -72,7 +72,6 @@ fn no_api_description_has_the_syntax_of_rustdoc() {
     static PAGES: ServiceDescriptor = ServiceDescriptor { docs: "A [`crate::Service`].", methods: &[&GET], ..SERVICE };
     let catalogue = Catalogue::new(&[&PAGES]).unwrap();
     let mut files = catalogue.files();
-    files.extend(catalogue.proto_files());
     files.push(("show".to_owned(), catalogue.show("method", "").unwrap()));
     for (name, text) in &files {
         assert!(!text.contains("crate::") && !text.contains("no_run"), "{name}: {text}");

@@ -188,8 +188,6 @@ fn files_are_the_same_each_time_and_are_the_documents() {
             "openapi.json",
             "openrpc.json",
             "schema.md",
-            "proto/buf.yaml",
-            "proto/traitwire/kv/kv.proto",
             "types/KvError.json",
             "types/PutArgs.json",
             "types/PutReply.json",
@@ -410,7 +408,7 @@ fn internal_services_come_last_in_every_document_and_are_marked() {
     for (path, text) in catalogue.files() {
         let at = |name: &str| text.find(name);
         let (Some(public), Some(first), Some(second)) = (at("shop.buy"), at("gossip.tell"), at("audit.note")) else {
-            assert!(path.starts_with("types/") || path.starts_with("proto/"), "{path} lacks a method");
+            assert!(path.starts_with("types/"), "{path} lacks a method");
             continue;
         };
         assert!(public < first && first < second, "{path}");

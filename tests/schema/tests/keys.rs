@@ -30,7 +30,6 @@ fn readers_learn_how_long_keys_are_kept() {
     for (text, name) in [
         (catalogue.markdown(), "`Idempotency-Key`"),
         (catalogue.html(), "<code>Idempotency-Key</code>"),
-        (joined(catalogue.proto_files()), "`idempotency-key`"),
         (joined(catalogue.grpc_files().unwrap()), "`idempotency-key`"),
     ] {
         assert_eq!([name, "Keys are kept for 10 minutes."].map(|it| text.matches(it).count()), [1, 1], "{text}");

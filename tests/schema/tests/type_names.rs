@@ -68,10 +68,6 @@ fn check(services: &[&'static ServiceDescriptor], expected: &[&str]) -> Catalogu
             assert_references_resolve(&serde_json::from_str(&text).unwrap());
             continue;
         }
-        // Each service has a file of its own there.
-        if path.starts_with("proto/") {
-            continue;
-        }
         for method in services.iter().flat_map(|service| service.methods) {
             assert!(text.contains(method.name), "{} is not in {path}", method.name);
         }

@@ -312,7 +312,7 @@ async fn a_measured_request_that_lacks_any_byte_is_answered() {
 /// Envelopes, queries and positions that are damaged inside requests whose length is right.
 #[tokio::test]
 async fn damaged_requests_for_streams_hurt_nobody() {
-    const ARGUMENTS: &str = r#"{"ranges":[{"prefix":"ä"},{"start":"a","end":"b"}],"after":"1","initial":true}"#;
+    const ARGUMENTS: &str = r#"{"ranges":[{"prefix":"ä"},{"start":"a","end":"b"}],"after":1,"initial":true}"#;
     let seed = crate::common::seed();
     let mut random = Rng::with_seed(seed);
     println!("TRAITWIRE_TEST_SEED={seed}");
@@ -333,7 +333,7 @@ async fn damaged_requests_for_streams_hurt_nobody() {
         damage(&mut random, &mut position);
         position.retain(u8::is_ascii_graphic);
         position.extend(b"\r\n\r\n");
-        let path = "/traitwire.kv_watch.KvWatch/Watch";
+        let path = "/watch";
         let host = "HTTP/1.1\r\nhost: 127.0.0.1";
         let length = envelope.len();
         let content = format!("content-type: application/connect+json\r\ncontent-length: {length}");

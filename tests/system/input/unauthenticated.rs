@@ -228,7 +228,7 @@ fn request(random: &mut Rng, token: &str) -> Vec<u8> {
     let call = json!({ "jsonrpc": "2.0", "method": "get", "params": { "key": KEY }, "id": 1 });
     let requests = [
         ("/get", get.clone()),
-        ("/traitwire.kv.Kv/Get", get),
+        ("/traitwire.kv.v1.Kv/Get", get),
         ("/range", json!({ "prefix": "" }).to_string()),
         ("/", call.to_string()),
         ("/", json!([call, call]).to_string()),

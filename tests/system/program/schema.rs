@@ -26,7 +26,6 @@ fn the_documents_that_are_checked_in_are_fresh() {
 fn every_method_and_every_document_is_described() {
     let catalogue = Catalogue::new(SERVICES).unwrap();
     let files = catalogue.files();
-    let proto_files = catalogue.proto_files();
     for service in catalogue.services() {
         for method in service.methods {
             assert!(!method.docs.trim().is_empty(), "`{}` has no doc comment", method.name);
@@ -37,7 +36,6 @@ fn every_method_and_every_document_is_described() {
             for (path, text) in files.iter().filter(|(path, _)| is_whole(path)) {
                 assert!(text.contains(method.name) && text.contains(&escaped(path, docs)), "{path}: {}", method.name);
             }
-            assert!(proto_files.iter().any(|(_, text)| text.contains(docs)), "{}", method.name);
         }
     }
     for (name, schema) in catalogue.types() {

@@ -12,8 +12,8 @@ use http::{HeaderValue, Response, header};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
+pub(in crate::server) use traitwire_schema::DocumentInfo;
 use traitwire_schema::{Catalogue, ServiceDescriptor, Tool, html_policy};
-pub(in crate::server) use traitwire_schema::{ConnectMethod, DocumentInfo};
 
 use crate::server::response;
 use crate::sync::RwLock;
@@ -34,15 +34,13 @@ pub(in crate::server) struct Documents {
     written: RwLock<HashMap<String, Document>>,
     /// Held while a document is written, so that many requests for it do not write it many times.
     writing: tokio::sync::Mutex<()>,
-    /// The methods by their paths in the Connect protocol. They are derived when the first of them is called.
-    connect: OnceLock<HashMap<String, Arc<ConnectMethod>>>,
 }
 
 /// What one set of documents is made from.
 struct Description {
     catalogue: Catalogue,
-    /// The files for Protobuf by their paths, which are made together.
-    protobuf: OnceLock<BTreeMap<String, String>>,
+    /// The files for gRPC by their paths below `grpc/`, which are made together.
+    grpc_files: OnceLock<BTreeMap<String, String>>,
 }
 
 /// A document as it is sent.
@@ -75,7 +73,6 @@ impl Documents {
             whole: Description::new(catalogue),
             written: RwLock::default(),
             writing: tokio::sync::Mutex::default(),
-            connect: OnceLock::new(),
         }
     }
 
@@ -113,43 +110,11 @@ impl Documents {
             None => self.whole.write(path.strip_prefix("_schema")?),
         }
     }
-
-    /// The method at a path of the Connect protocol; `None` if there is none.
-    pub(in crate::server) fn connect_method(&self, path: &str) -> Option<Arc<ConnectMethod>> {
-        if may_be_connect(path) { self.connect_methods().get(path).cloned() } else { None }
-    }
-
-    /// The paths of all methods in the Connect protocol.
-    pub(in crate::server) fn connect_paths(&self) -> Vec<String> {
-        self.connect_methods().keys().cloned().collect()
-    }
-
-    /// Whether [`Documents::connect_method`] would have to derive all methods for this path.
-    pub(in crate::server) fn lacks_connect_methods(&self, path: &str) -> bool {
-        self.connect.get().is_none() && may_be_connect(path)
-    }
-
-    /// Derives those methods, on a thread that does not serve other requests.
-    pub(in crate::server) async fn derive_connect_methods(self: &Arc<Self>) {
-        let _writing_guard = self.writing.lock().await;
-        let documents = Arc::clone(self);
-        let deriving = spawn_blocking(move || {
-            documents.connect_methods();
-        });
-        // If the task was cancelled, the next lookup does its work.
-        let _ = deriving.await;
-    }
-
-    fn connect_methods(&self) -> &HashMap<String, Arc<ConnectMethod>> {
-        let catalogue = &self.whole.catalogue;
-        let all = || catalogue.connect_methods().into_iter().map(|(path, method)| (path, Arc::new(method)));
-        self.connect.get_or_init(|| all().collect())
-    }
 }
 
 impl Description {
     fn new(catalogue: Catalogue) -> Self {
-        Self { catalogue, protobuf: OnceLock::new() }
+        Self { catalogue, grpc_files: OnceLock::new() }
     }
 
     /// Generates the document at a path that is relative to the index, and so is empty or begins with `/`.
@@ -168,38 +133,23 @@ impl Description {
             "/client.py" => plain(PLAIN_TEXT, catalogue.python()),
             "/client.ts" => plain("text/typescript; charset=utf-8", catalogue.typescript()),
             "/schema.md" => plain("text/markdown; charset=utf-8", catalogue.markdown()),
-            // A directory lists the files below it.
-            "/proto" | "/grpc" => {
-                let files = self.protobuf().keys().filter_map(|file| file.strip_prefix(path)?.strip_prefix('/'));
-                plain(PLAIN_TEXT, files.map(|file| format!("{file}\n")).collect::<String>())
-            }
+            "/grpc" => plain(PLAIN_TEXT, self.grpc_files().keys().map(|file| format!("{file}\n")).collect()),
             _ => match path.strip_prefix("/types/") {
                 Some(file) => json(&catalogue.type_document(file.strip_suffix(".json")?)?),
-                None => plain(PLAIN_TEXT, self.protobuf().get(path)?.clone()),
+                None => plain(PLAIN_TEXT, self.grpc_files().get(path.strip_prefix("/grpc/")?)?.clone()),
             },
         })
     }
 
-    /// The files for Protobuf and gRPC by their paths. The first call generates all of them.
-    fn protobuf(&self) -> &BTreeMap<String, String> {
-        self.protobuf.get_or_init(|| {
-            let mut files = BTreeMap::new();
-            for (path, text) in self.catalogue.proto_files() {
-                files.insert(format!("/proto/{path}"), text);
+    /// The first call generates all of them. A server without the feature `grpc` has none.
+    fn grpc_files(&self) -> &BTreeMap<String, String> {
+        self.grpc_files.get_or_init(|| {
+            if !cfg!(feature = "grpc") {
+                return BTreeMap::new();
             }
-            if cfg!(feature = "grpc") {
-                for (path, text) in self.catalogue.grpc_files().unwrap_or_default() {
-                    files.insert(format!("/grpc/{path}"), text);
-                }
-            }
-            files
+            self.catalogue.grpc_files().unwrap_or_default().into_iter().collect()
         })
     }
-}
-
-/// Whether a path has the form `Service/Method`, and is not that of a document.
-fn may_be_connect(path: &str) -> bool {
-    path.split_once('/').is_some_and(|(service, _)| !service.is_empty() && service != "_schema")
 }
 
 impl Document {

@@ -1,12 +1,10 @@
 //! What takes the place of `documents.rs` without the feature `documents`: there are no documents at any path.
 
 use std::convert::Infallible;
-use std::sync::Arc;
 
 use axum::body::Body;
 use bytes::Bytes;
 use http::Response;
-use serde_json::Value;
 use traitwire_schema::{MethodDescriptor, ServiceDescriptor, ToolOffer};
 
 pub(in crate::server) struct Documents;
@@ -19,22 +17,6 @@ pub(in crate::server) struct DocumentInfo;
 pub(in crate::server) struct Document {
     pub(in crate::server) text: Bytes,
     nowhere: Infallible,
-}
-
-/// A method at a path of the Connect protocol. There is none, because the types of Protobuf come with the documents.
-pub(in crate::server) struct ConnectMethod {
-    pub(in crate::server) descriptor: &'static MethodDescriptor,
-    nowhere: Infallible,
-}
-
-impl ConnectMethod {
-    pub(in crate::server) fn read_arguments(&self, _: &mut Value) {
-        match self.nowhere {}
-    }
-
-    pub(in crate::server) fn write_reply(&self, _: &mut Value) {
-        match self.nowhere {}
-    }
 }
 
 impl Documents {
@@ -54,14 +36,6 @@ impl Documents {
     }
 
     pub(in crate::server) async fn at(&self, _: &str) -> Option<Document> {
-        None
-    }
-
-    pub(in crate::server) fn connect_paths(&self) -> Vec<String> {
-        Vec::new()
-    }
-
-    pub(in crate::server) fn connect_method(&self, _: &str) -> Option<Arc<ConnectMethod>> {
         None
     }
 }

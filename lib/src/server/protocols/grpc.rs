@@ -163,31 +163,20 @@ struct Admitted<'a> {
 }
 
 /// Whether a POST in the form `wire`, at a path without a route, gets its error here. Otherwise it is left to the
-/// router, because JSON can also be meant for a service without the option `grpc`.
+/// router, because JSON can also be meant for a method whose name has a slash.
 fn needs_grpc_error(state: &ServerState, path: &str, wire: Wire) -> bool {
     // gRPC and gRPC-Web, which end with `grpc-status`, and binary Protobuf are only spoken here.
     if wire.protocol.has_status() || !wire.is_json {
         return true;
     }
-    // The router also serves streams of Connect in JSON, but only for a method that it knows by path or by name.
-    wire.protocol == Protocol::ConnectStream
-        && state.documents().connect_method(&path[1..]).is_none()
-        && state.method(path.trim_start_matches('/')).is_none()
+    // The router also serves streams of Connect in JSON, but only for a method that it knows by name.
+    wire.protocol == Protocol::ConnectStream && state.method(path.trim_start_matches('/')).is_none()
 }
 
 /// The rejection of a path without a route, with a guess at what the caller has meant.
 #[cold]
 fn unknown_method(state: &ServerState, path: &str) -> Rejection {
     let error = |hint| RpcError::unimplemented(format!("there is no gRPC method `{}`; {hint}", Excerpt(path)));
-    // The method exists, but this is its path for Connect in JSON, which gRPC does not serve.
-    if let Some(method) = state.documents().connect_method(&path[1..]) {
-        let hint = match state.routes().path_of(method.descriptor) {
-            Some(own) => format!("this path only accepts `application/json`: did you mean `{own}`?"),
-            None => "this service has no option `grpc`, so it only accepts `application/json`".to_owned(),
-        };
-        let rejection = Rejection::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, error(hint));
-        return rejection.accepts(content::ACCEPT_POST.clone(), "application/json");
-    }
     // A method of an unrelated service is a bad guess, even if it has the same name.
     let wanted = PathParts::of(path);
     let related = state.routes().paths().filter(|known| {

@@ -15,7 +15,6 @@ use traitwire_schema::MethodDescriptor;
 use super::batch;
 use super::batch::replies::Answer;
 use super::batch::requests::RequestContext;
-use super::connect::ConnectCall;
 use super::grpc::{self, GrpcRequest};
 use super::input::Input;
 #[cfg(feature = "documents")]
@@ -43,10 +42,6 @@ pub(in crate::server) async fn respond(
 ) -> Response<Body> {
     state.on_request();
     let (head, body) = request.into_parts();
-    #[cfg(feature = "documents")]
-    if needs_connect_methods(state, head.uri.path()) {
-        Box::pin(state.documents().derive_connect_methods()).await;
-    }
     let grpc = GrpcRequest::recognize(state, &head);
     // This checks the host and the origin, against calls from foreign web pages, and yields the CORS headers for the
     // response. Native gRPC, unlike gRPC-Web and Connect, is only checked if it may come from a browser.
@@ -86,22 +81,6 @@ pub(in crate::server) async fn respond(
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
-}
-
-/// Whether this is the first request whose path must be looked up among those of Connect. Deriving them takes too long
-/// for the thread that serves requests, which on a node also sends the heartbeats.
-#[cfg(feature = "documents")]
-fn needs_connect_methods(state: &ServerState, path: &str) -> bool {
-    // A slash may be percent-encoded. gRPC also looks up a path that cannot be decoded.
-    let name = content::decode_path(path).unwrap_or_else(|_| path.trim_start_matches('/').into());
-    if !state.documents().lacks_connect_methods(&name) {
-        return false;
-    }
-    #[cfg(feature = "grpc")]
-    if state.routes().find(path).is_some() {
-        return false;
-    }
-    !state.is_only_monitoring()
 }
 
 /// The response to a rejected request, in its protocol.
@@ -161,8 +140,7 @@ async fn route(
         && content::is_lines(&head.headers)
     {
         let input = StreamSlot::filled(Input::new(state, source, method, body)?.into_lines());
-        // Lines are in the method's own JSON, even at a path of Connect.
-        return call(state, source, Target { connect: None, ..target }, Payload::Stream(input), head).await;
+        return call(state, source, target, Payload::Stream(input), head).await;
     }
     // This checks the content type and the compression. Only a method with a stream accepts Connect's envelopes.
     let is_gzip = match content::check(&head.headers, descriptor.is_some_and(MethodDescriptor::is_stream)) {
@@ -192,23 +170,18 @@ struct Target {
     /// The name of the method, or the path itself if no method is known there.
     name: Cow<'static, str>,
     descriptor: Option<&'static MethodDescriptor>,
-    /// Set if the path is one of the Connect protocol.
-    connect: Option<ConnectCall>,
 }
 
 impl Target {
-    /// Looks up the method at `path`, which may be its name, an alias, or its path in the Connect protocol.
-    fn at(state: &ServerState, path: Cow<'_, str>) -> Self {
-        let connect = state.documents().connect_method(&path).map(ConnectCall);
-        // A call at a path of Connect gets the name of its method, by which everything else judges it.
-        let name = connect.as_ref().map_or(path, |call| call.method().name.into());
+    /// Looks up the method with this name or alias.
+    fn at(state: &ServerState, name: Cow<'_, str>) -> Self {
         let descriptor = state.method(&name);
         let name = match descriptor {
             // Borrowing the name saves an allocation. An alias differs from it, and is kept as the caller wrote it.
             Some(method) if method.name == name => Cow::Borrowed(method.name),
             Some(_) | None => Cow::Owned(name.into_owned()),
         };
-        Self { name, descriptor, connect }
+        Self { name, descriptor }
     }
 }
 
@@ -267,7 +240,7 @@ async fn json_rpc(
 async fn call(
     state: &ServerState,
     source: RequestSource<'_>,
-    Target { name, descriptor, connect }: Target,
+    Target { name, descriptor }: Target,
     payload: Payload,
     head: Parts,
 ) -> Result<Response<Body>, Rejection> {
@@ -292,8 +265,8 @@ async fn call(
         input,
     };
     let mut response = match descriptor.and_then(|method| method.stream) {
-        Some(stream) => Box::pin(streams::answer(state, is_event_source, stream, call, connect)).await,
-        None => single_reply(state, call, connect).await,
+        Some(stream) => Box::pin(streams::answer(state, is_event_source, stream, call)).await,
+        None => single_reply(state, call).await,
     };
     // A cache in between may keep a reply that says nothing. A handler's own header replaces this one.
     if is_get {
@@ -308,19 +281,13 @@ async fn call(
     Ok(response)
 }
 
-/// Runs a call whose reply is not a stream. `connect` translates its messages, if it came to a path of Connect.
-async fn single_reply(state: &ServerState, mut call: Call, connect: Option<ConnectCall>) -> Response<Body> {
+/// Runs a call whose reply is not a stream.
+async fn single_reply(state: &ServerState, call: Call) -> Response<Body> {
     let descriptor = call.descriptor;
     // A path such as `shop.v1.Shop/Order` belongs to Connect, in which an unknown one is not found.
     let is_unknown_path =
         descriptor.is_none() && call.method.split_once('/').is_some_and(|(service, _)| service.contains('.'));
-    let result = match connect {
-        None => state.call(call).await,
-        Some(connect) => {
-            call.arguments = connect.read_arguments(call.arguments);
-            state.call(call).await.map(|reply| connect.write_reply(reply))
-        }
-    };
+    let result = state.call(call).await;
     // `count_reply` fails if the reply does not fit into the budget for unread replies. `for_method` adjusts what that
     // error says about execution: a read-only method has no effect in any case.
     let result = result.and_then(|reply| state.count_reply(reply).map_err(|error| error.for_method(descriptor)));

@@ -18,7 +18,6 @@ use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use traitwire_schema::StreamDescriptor;
 
-use super::connect::ConnectCall;
 use crate::call::Call;
 use crate::error::{Code, RpcError, RpcResult};
 use crate::server::admission::budget::{UNCOUNTED_BYTES, without_spare_room};
@@ -52,48 +51,35 @@ pub(super) trait Framing: Send {
     fn write_end(&mut self, out: &mut Vec<u8>, error: Option<&RpcError>) -> Option<HeaderMap>;
 }
 
-/// Items in JSON, which are translated if the call is at a path of the Connect protocol.
-struct JsonFraming {
-    encoding: Encoding,
-    connect: Option<ConnectCall>,
-}
-
-impl Framing for JsonFraming {
-    fn write_item(&mut self, out: &mut Vec<u8>, mut item: StreamItem) -> RpcResult<()> {
-        if let Some(connect) = &self.connect {
-            item.json = item.json.map(|json| connect.write_reply(json));
-        }
-        self.encoding.write_item(out, &item);
+impl Framing for Encoding {
+    fn write_item(&mut self, out: &mut Vec<u8>, item: StreamItem) -> RpcResult<()> {
+        Self::write_item(*self, out, &item);
         Ok(())
     }
 
     fn write_heartbeat(&self, out: &mut Vec<u8>) {
-        self.encoding.write_heartbeat(out);
+        Self::write_heartbeat(*self, out);
     }
 
     fn write_end(&mut self, out: &mut Vec<u8>, error: Option<&RpcError>) -> Option<HeaderMap> {
-        self.encoding.write_end(out, error);
+        Self::write_end(*self, out, error);
         None
     }
 }
 
 /// Answers a call of a method whose reply is a stream. `is_event_source` says that the caller may be a browser's
-/// `EventSource`, which reconnects by itself. `connect` translates the messages at a path of Connect.
+/// `EventSource`, which reconnects by itself.
 pub(super) async fn answer(
     state: &ServerState,
     is_event_source: bool,
     stream: StreamDescriptor,
     mut call: Call,
-    connect: Option<ConnectCall>,
 ) -> Response<Body> {
     let encoding = Encoding::from_headers(&call.headers);
     let opened = async {
         // This takes the arguments out of Connect's envelope, if they are in one.
         call.arguments = encoding.message(call.arguments)?;
-        if let Some(connect) = &connect {
-            call.arguments = connect.read_arguments(call.arguments);
-        }
-        open(state, stream, call, Box::new(JsonFraming { encoding, connect }), |call| state.call(call)).await
+        open(state, stream, call, Box::new(encoding), |call| state.call(call)).await
     };
     let mut response = match opened.await {
         Ok(body) => response(encoding, body),

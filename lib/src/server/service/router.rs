@@ -67,8 +67,8 @@ impl RouterConfig {
         Self { has_mcp: true, ..self }
     }
 
-    /// Serves each method at its path in gRPC and Connect too, such as `/shop.v1.Shop/Order`. With the feature `grpc`,
-    /// this includes gRPC's health checks and reflection.
+    /// Serves the services with the option `grpc` at their paths in gRPC and Connect too, such as
+    /// `/shop.v1.Shop/Order`, and gRPC's health checks and reflection. It needs the feature `grpc`.
     pub fn grpc(self) -> Self {
         Self { has_grpc: true, ..self }
     }
@@ -122,7 +122,6 @@ fn call_paths(state: &ServerState, config: &RouterConfig) -> BTreeSet<String> {
         paths.insert("mcp".to_owned());
     }
     if config.has_grpc {
-        paths.extend(state.documents().connect_paths());
         #[cfg(feature = "grpc")]
         paths.extend(state.routes().all_paths().map(|path| path.trim_start_matches('/').to_owned()));
     }

@@ -8,17 +8,14 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::kinds::{Kind, Mapped, Variant};
-use super::table::{Element, Field, Form, Integer, Label, Method, Table, Type};
-use crate::GrpcOptions;
-use crate::documents::proto::kinds::Json;
-use crate::documents::proto::messages::is_empty;
-use crate::documents::proto::names::{Names, type_name};
-use crate::documents::proto::{ProtoGap, forms};
+use super::forms;
+use super::kinds::{Json, Kind, Mapped, Variant};
+use super::names::{Names, type_name};
+use super::table::{Element, Field, Form, Integer, Label, Method, ProtoGap, Table, Type};
 use crate::schema::{Definitions, Schema};
-use crate::{Catalogue, MethodDescriptor, Parameters, SchemaError, ServiceDescriptor};
+use crate::{Catalogue, GrpcOptions, MethodDescriptor, Parameters, SchemaError, ServiceDescriptor};
 
 /// How deep messages without a type of their own may be nested. Only a schema that is written by hand has no end.
 const DEPTH_MAX: usize = 32;
@@ -392,4 +389,9 @@ impl Type {
             message(Json::ListValue, Form::Value, &[("values", Label::Repeated, value)]),
         ]
     }
+}
+
+/// Whether a default is what Protobuf takes for an absent field too.
+fn is_empty(default: &Value) -> bool {
+    [json!(null), json!(false), json!(0), json!(""), json!([]), json!({})].contains(default)
 }

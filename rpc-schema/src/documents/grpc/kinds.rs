@@ -1,11 +1,11 @@
-//! What a schema is in the typed mapping. `docs/grpc.md` has the table.
+//! What a schema is in Protobuf. `docs/grpc.md` has the table.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 
 use super::table::{Element, Form, Integer};
-use crate::documents::proto::kinds::{Core, Json};
+use super::unwrap::Core;
 use crate::schema::shape::{Number, Shape, flatten};
 use crate::schema::{Definitions, Schema, Type};
 
@@ -31,6 +31,24 @@ pub(super) enum Kind {
     Map(Element, Box<Schema>),
     /// A stand-in, and what the schema allows if that says more.
     Any(Json, Option<String>),
+}
+
+/// The types of JSON in `google/protobuf/struct.proto`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Json {
+    Value,
+    Struct,
+    ListValue,
+}
+
+impl Json {
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
+            Self::Value => "google.protobuf.Value",
+            Self::Struct => "google.protobuf.Struct",
+            Self::ListValue => "google.protobuf.ListValue",
+        }
+    }
 }
 
 pub(super) struct Variant {

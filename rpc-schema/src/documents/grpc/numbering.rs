@@ -4,11 +4,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::names::{Names, snake};
 use super::table::{Element, Field, Label, Table, Type};
 use crate::GrpcOptions;
-use crate::catalogue::field_numbers::{following, is_valid};
 use crate::catalogue::numbers::{Numbered, NumbersFile, ServiceNumbers, TypeNumbers};
-use crate::documents::proto::names::{Names, snake};
+
+/// The greatest number that Protobuf allows.
+const NUMBER_MAX: u32 = (1 << 29) - 1;
+
+/// The numbers that Protobuf keeps for itself.
+const IMPLEMENTATION_NUMBERS: std::ops::RangeInclusive<u32> = 19_000..=19_999;
 
 impl Table {
     /// Numbers and names the fields of all types. The error says what is wrong.
@@ -147,5 +152,31 @@ impl Type {
             field.name = names.claim(&snake(&field.key), "_");
         }
         Ok(())
+    }
+}
+
+/// Whether Protobuf allows a field to have this number.
+fn is_valid(number: u32) -> bool {
+    (1..=NUMBER_MAX).contains(&number) && !is_reserved(number)
+}
+
+fn is_reserved(number: u32) -> bool {
+    IMPLEMENTATION_NUMBERS.contains(&number)
+}
+
+/// The number for the field after the one with the number `last`.
+fn following(last: u32) -> u32 {
+    let next = last.saturating_add(1);
+    if is_reserved(next) { IMPLEMENTATION_NUMBERS.end() + 1 } else { next }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{following, is_valid};
+
+    #[test]
+    fn the_numbers_that_protobuf_uses_itself_are_left_out() {
+        assert_eq!([1, 18_998, 18_999].map(following), [2, 18_999, 20_000]);
+        assert_eq!([0, 1, 19_500, 536_870_911, 536_870_912].map(is_valid), [false, true, false, true, false]);
     }
 }

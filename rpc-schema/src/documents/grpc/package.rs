@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::names::{Names, is_version, snake};
+use super::options::FileOptions;
 use super::table::{Label, Table, Type};
-use crate::documents::proto::names::{Names, is_version, snake};
-use crate::documents::proto::options::FileOptions;
 use crate::{SchemaError, ServiceDescriptor};
 
 /// A package. Types of its services have the same name only if they are the same in Protobuf.

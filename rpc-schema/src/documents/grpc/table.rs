@@ -1,10 +1,28 @@
 //! What the JSON of a service is in Protobuf, as plain data.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
-use crate::documents::proto::ProtoGap;
-use crate::documents::proto::names::default_json_name;
+use super::names::default_json_name;
 use crate::{MethodDescriptor, ServiceDescriptor};
+
+/// A place where Protobuf has no type for exactly the JSON of a service. The `.proto` file has a type for all JSON of
+/// that kind instead, so clients can send and read everything, but must know its structure.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProtoGap {
+    /// The message or the field, such as `Order.details`.
+    pub place: String,
+    /// What the JSON is, in a few words.
+    pub lost: String,
+    /// The type in the file, such as `google.protobuf.Value`.
+    pub stand_in: &'static str,
+}
+
+impl fmt::Display for ProtoGap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {} ({})", self.place, self.stand_in, self.lost)
+    }
+}
 
 /// One service. It depends on no other, so that a client and a server agree whatever else they have.
 #[derive(Clone, Debug)]

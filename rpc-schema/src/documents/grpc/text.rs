@@ -2,8 +2,8 @@
 
 use super::package::Package;
 use super::table::{Element, Label, Table, Type};
+use super::writer::Text;
 use crate::documents::keys;
-use crate::documents::proto::text::Text;
 
 impl Package {
     /// The text of its file, as `buf format` would write it.

@@ -10,7 +10,7 @@ use traitwire::{Bytes, Code, Executed, Limits, RpcResult};
 
 use super::calls::{gunzip, gzip, post};
 use super::lab::{Lab, LabStub, Raw, Running, envelope, number};
-use crate::way::{Arrival, WAY_SERVICE, WayServer};
+use crate::way::{Arrival, WayServer};
 
 async fn read(response: reqwest::Response) -> (u16, Value) {
     (response.status().as_u16(), serde_json::from_slice(&response.bytes().await.unwrap()).unwrap())
@@ -90,14 +90,13 @@ async fn a_service_without_the_option_says_so() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(traitwire::serve(listener, WayServer::new(Arrival), std::future::pending()));
-    let methods = traitwire::schema::Catalogue::new(&[&WAY_SERVICE]).unwrap().connect_methods();
-    let path = methods.keys().next().unwrap();
-    let hint = "this service has no option `grpc`";
+    let path = "traitwire.way.Way/Of";
+    let hint = "no service of this server has the option `grpc`";
     let status = Raw::connect(address).await.call(path, &[], envelope(0, b"")).await.status();
     assert!(status.starts_with("12 ") && status.contains(hint), "{status}");
     let request = reqwest::Client::new().post(format!("http://{address}/{path}"));
     let (status, error) = read(request.header("content-type", "application/proto").send().await.unwrap()).await;
-    assert!(status == 415 && error.to_string().contains(hint), "{error}");
+    assert!(status == 404 && error.to_string().contains(hint), "{error}");
 
     let server = Running::start(Limits::default()).await;
     let status = server.connect().await.call("shop.v1.Shop/Record", &[], envelope(0, b"")).await.status();

@@ -8,7 +8,6 @@ pub(crate) mod many;
 pub(crate) mod pythonic;
 pub(crate) mod replicated;
 pub(crate) mod small;
-pub(crate) mod versions;
 
 use serde_json::Value;
 use traitwire_schema::{Catalogue, MethodDescriptor, ServiceDescriptor};

@@ -99,3 +99,13 @@ fn other_documents_and_newer_formats_have_different_errors() {
     let error = Contract::from_json(&wrong).unwrap_err().to_string();
     assert!(error.starts_with("it is not a valid contract: ") && error.contains("string"), "{error}");
 }
+
+#[test]
+fn a_lock_with_field_numbers_opens_and_is_written_without_them() {
+    let contract = json!({ "format": 1, "fingerprint": "", "services": [], "types": {} });
+    let numbers = json!({ "traitwire.kv.GetRequest": { "fields": { "key": 1 }, "reserved": { "2": "old" } } });
+    let document = json!({ "format": 1, "releases": ["1"], "field_numbers": numbers, "contract": contract });
+    let lock = ContractLock::from_json(&document).unwrap();
+    assert_eq!(lock.releases, ["1"]);
+    assert!(!lock.to_text().contains("field_numbers"));
+}

@@ -138,7 +138,6 @@ fn the_fingerprint_covers_versions_and_the_state_but_not_their_docs() {
 fn only_the_contract_and_the_api_page_show_the_state() {
     let program = Program { state: Some(schema! { struct T { secret_field: u32 } }), ..FIRST };
     let mut files = program.catalogue().files();
-    files.extend(ContractLock::new(program.contract(), "1").proto_files());
     files.retain(|(_, text)| text.contains("secret_field") || text.contains("Seats.service"));
     let paths: Vec<_> = files.iter().map(|(path, _)| path.as_str()).filter(|path| *path != "contract.json").collect();
     assert_eq!(paths, ["docs.html"]);

@@ -1,10 +1,12 @@
 //! The options of `.proto` files for Go, Java and C#.
 
+use std::collections::BTreeMap;
+
 use expect_test::expect;
+use protox::file::{ChainFileResolver, File, FileResolver, GoogleFileResolver};
 use traitwire_schema::{Catalogue, GrpcOptions, MethodDescriptor, ServiceDescriptor};
 
 use crate::common::{METHOD, SERVICE};
-use crate::proto::compiled;
 
 const GRPC: GrpcOptions = GrpcOptions {
     name: "",
@@ -26,13 +28,38 @@ macro_rules! service {
     };
 }
 
+/// Files that are only in memory.
+struct Files(BTreeMap<String, String>);
+
+impl FileResolver for Files {
+    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
+        let text = self.0.get(name).ok_or_else(|| protox::Error::file_not_found(name))?;
+        File::from_source(name, text)
+    }
+}
+
+/// Fails if Protobuf rejects the files.
+#[track_caller]
+fn compile(files: Vec<(String, String)>) {
+    let files: BTreeMap<String, String> = files.into_iter().filter(|(path, _)| path.ends_with(".proto")).collect();
+    let names: Vec<String> = files.keys().cloned().collect();
+    let mut resolver = ChainFileResolver::new();
+    resolver.add(Files(files.clone()));
+    resolver.add(GoogleFileResolver::new());
+    let mut compiler = protox::Compiler::with_file_resolver(resolver);
+    compiler.include_imports(true);
+    for name in &names {
+        compiler.open_file(name).unwrap_or_else(|error| panic!("{error:?}\n{}", files[name]));
+    }
+}
+
 /// The lines with the options of all files, or the error.
 fn options(services: &[&'static ServiceDescriptor]) -> String {
     let files = match Catalogue::new(services).unwrap().grpc_files() {
         Ok(files) => files,
         Err(error) => return error.to_string(),
     };
-    compiled(files.clone());
+    compile(files.clone());
     files.iter().flat_map(|(_, text)| text.split_inclusive('\n')).filter(|line| line.starts_with("option ")).collect()
 }
 

@@ -1,4 +1,4 @@
-//! Schemas and API descriptions as other implementations read them: jsonschema, protox and prost-reflect.
+//! Schemas and API descriptions as other implementations read them: jsonschema and protox.
 //!
 //! Those take long to compile, so these tests are a binary of their own: `cargo test --features gate --test oracles`.
 #![allow(clippy::unwrap_used)]
@@ -9,5 +9,4 @@ mod common;
 mod file_options;
 mod generator;
 mod openapi;
-mod proto;
 mod validator;

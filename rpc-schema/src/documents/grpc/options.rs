@@ -16,13 +16,8 @@ pub struct FileOptions {
 }
 
 impl FileOptions {
-    /// The options of a package whose services set none.
-    pub(super) fn defaults(package: &str) -> Self {
-        Self { go_package: go_package(package), java_package: None, csharp_namespace: None }
-    }
-
     /// The options of the package of `services`. Fails if two have different values for one.
-    pub(in crate::documents) fn new(package: &str, services: &[&ServiceDescriptor]) -> Result<Self, SchemaError> {
+    pub(super) fn new(package: &str, services: &[&ServiceDescriptor]) -> Result<Self, SchemaError> {
         let declared = services.iter().filter_map(|service| Some((service.name, service.grpc?.file_options)));
         let declared: Vec<_> = declared.collect();
         // The value of an option, or `None` if no service sets it.

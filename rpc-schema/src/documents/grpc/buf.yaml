@@ -4,7 +4,7 @@ lint:
   use:
     - STANDARD
   except:
-    # In the Connect protocol, the path of a call consists of these names: `/traitwire.kv.Kv/Get`.
+    # The path of a call consists of these names, as in `/shop.v1.Shop/Order`, and the trait chooses them.
     - PACKAGE_VERSION_SUFFIX
     - SERVICE_SUFFIX
     # A request or response that is not an object in JSON has a type of Protobuf's own, such as `ListValue`.

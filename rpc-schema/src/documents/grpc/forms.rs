@@ -13,7 +13,7 @@ use crate::references::with_references;
 use crate::schema::{Alternatives, DEFINITIONS, Definitions, Schema};
 
 /// The types of a contract, with one schema for both forms of each.
-pub(in crate::documents) fn united(types: &BTreeMap<String, Value>) -> Definitions {
+pub(super) fn united(types: &BTreeMap<String, Value>) -> Definitions {
     let mut united = Definitions::new();
     // `Name` comes before `Name.written`.
     for (name, schema) in types {
@@ -29,7 +29,7 @@ pub(in crate::documents) fn united(types: &BTreeMap<String, Value>) -> Definitio
 }
 
 /// A schema whose references lead to the types of [`united`].
-pub(in crate::documents) fn parsed(schema: &Value) -> Schema {
+pub(super) fn parsed(schema: &Value) -> Schema {
     Schema::parse(&with_references(schema.clone(), &|name| format!("{DEFINITIONS}{}", base(name))))
 }
 
