@@ -1,4 +1,7 @@
-//! "Did you mean": the known name that is most similar to an unknown one.
+//! "Did you mean": the known name that is most similar to an unknown one. An *edit* inserts, removes or replaces a
+//! letter, or swaps two neighbours.
+
+use strsim::osa_distance;
 
 /// The longest names that are compared, in characters. Both may come from outside, and the time for a comparison is
 /// proportional to the product of their lengths.
@@ -15,17 +18,17 @@ const CANDIDATES_MAX: usize = 1_024;
 /// assert_eq!(traitwire_schema::nearest("delete", ["put", "get"]), None);
 /// ```
 pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    let name = compared(name)?;
-    let edits_max = (name.len() / 3).max(1);
+    let length = compared_length(name)?;
+    let edits_max = (length / 3).max(1);
     let mut best = None;
     let mut best_edits = edits_max + 1;
     for candidate in candidates.into_iter().take(CANDIDATES_MAX) {
-        let Some(letters) = compared(candidate) else { continue };
+        let Some(candidate_length) = compared_length(candidate) else { continue };
         // The distance is at least the difference of the lengths.
-        if letters.len().abs_diff(name.len()) > edits_max {
+        if candidate_length.abs_diff(length) > edits_max {
             continue;
         }
-        let edits = distance(&name, &letters);
+        let edits = osa_distance(name, candidate);
         if edits < best_edits {
             best = Some(candidate);
             best_edits = edits;
@@ -49,46 +52,21 @@ pub fn nearest_method<'a>(name: &str, candidates: impl Iterator<Item = &'a str> 
 /// with the same four letters, or are within two edits. A name of under four letters may differ by only one edit.
 pub fn resembles(name: &str, known: &str) -> bool {
     const SHARED_LETTERS: usize = 4;
-    let letters = |name: &str| {
-        let letters = compared(name)?.into_iter().filter(|letter| !matches!(letter, '_' | '-'));
-        Some(letters.map(|letter| letter.to_ascii_lowercase()).collect::<Vec<_>>())
-    };
-    let Some(name) = letters(name) else { return false };
-    let Some(known) = letters(known) else { return false };
-    // Too many short names are within two edits of each other.
-    let edits_max = if name.len().min(known.len()) < SHARED_LETTERS { 1 } else { 2 };
-    name.get(..SHARED_LETTERS).is_some_and(|first| known.starts_with(first)) || distance(&name, &known) <= edits_max
-}
-
-/// The letters of a name, unless it is too long.
-fn compared(name: &str) -> Option<Vec<char>> {
-    let letters: Vec<char> = name.chars().take(COMPARED_CHARS_MAX + 1).collect();
-    if letters.len() <= COMPARED_CHARS_MAX { Some(letters) } else { None }
-}
-
-/// How many letters must be inserted, removed, replaced or swapped with a neighbour (Damerau, 1964), each at most once.
-fn distance(from: &[char], to: &[char]) -> usize {
-    // In round `i`, `row[j]` is the distance from the first `i` letters of `from` to the first `j` letters of `to`.
-    // `before` and `next` hold the same for `i - 1` and `i + 1` letters.
-    let mut before: Vec<usize> = Vec::new();
-    let mut row: Vec<usize> = (0..=to.len()).collect();
-    for i in 0..from.len() {
-        let mut next = vec![i + 1];
-        for j in 0..to.len() {
-            let replaced = row[j] + usize::from(from[i] != to[j]);
-            let removed = row[j + 1] + 1;
-            let inserted = next[j] + 1;
-            let mut least = replaced.min(removed).min(inserted);
-            let have_neighbours = i > 0 && j > 0;
-            let is_swapped = have_neighbours && from[i] == to[j - 1] && from[i - 1] == to[j];
-            if is_swapped {
-                least = least.min(before[j - 1] + 1);
-            }
-            next.push(least);
-        }
-        before = std::mem::replace(&mut row, next);
+    if compared_length(name).is_none() || compared_length(known).is_none() {
+        return false;
     }
-    row[to.len()]
+    let name = name.replace(['_', '-'], "").to_ascii_lowercase();
+    let known = known.replace(['_', '-'], "").to_ascii_lowercase();
+    let shared_letters = name.chars().zip(known.chars()).take_while(|(left, right)| left == right).count();
+    // Too many short names are within two edits of each other.
+    let edits_max = if name.chars().count().min(known.chars().count()) < SHARED_LETTERS { 1 } else { 2 };
+    shared_letters >= SHARED_LETTERS || osa_distance(&name, &known) <= edits_max
+}
+
+/// The number of characters in a name, unless it is too long.
+fn compared_length(name: &str) -> Option<usize> {
+    let length = name.chars().take(COMPARED_CHARS_MAX + 1).count();
+    if length <= COMPARED_CHARS_MAX { Some(length) } else { None }
 }
 
 #[cfg(test)]

@@ -14,34 +14,21 @@ pub fn seconds(text: &str) -> Result<Duration, String> {
     if time.is_zero() { Err("the time must be greater than 0".to_owned()) } else { Ok(time) }
 }
 
-/// Parses a time that may be zero. One that is too long to represent counts as unlimited.
+/// Parses a time that may be zero. A number of seconds that is too large to represent counts as unlimited.
 pub fn seconds_or_zero(text: &str) -> Result<Duration, String> {
-    let lower = text.trim().to_ascii_lowercase();
-    // `humantime` refuses `.5s`, and fractions that are finer than a nanosecond. So it gets only the other forms.
-    if let Some(seconds) = decimal_seconds(&lower) {
-        return Ok(Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX));
-    }
-    humantime::parse_duration(&lower).map_err(|_| {
+    let invalid = || {
         let text = Excerpt(text);
         format!("`{text}` is not a valid time: write seconds, such as 5 or 0.5, or add units, as in 500ms or 1h30m")
-    })
-}
-
-/// The seconds in one decimal number with the unit `ms`, `s`, `m` or none. `None` for any other text.
-fn decimal_seconds(text: &str) -> Option<f64> {
-    let number = text.trim_end_matches(['m', 's']);
-    let seconds_per_unit = match &text[number.len()..] {
-        "" | "s" => 1.0,
-        "ms" => 0.001,
-        "m" => 60.0,
-        _ => return None,
     };
-    // Rust would also parse `-1`, `1e3` and `inf`.
-    if !number.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
-        return None;
+    let text = text.trim();
+    // Rust would also parse `-1`, `1e3` and `inf` as numbers.
+    let is_bare_number = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+    if is_bare_number {
+        let seconds = text.parse().map_err(|_| invalid())?;
+        return Ok(Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX));
     }
-    let number: f64 = number.parse().ok()?;
-    Some(number * seconds_per_unit)
+    // To `humantime`, `2M` would be two months.
+    humantime::parse_duration(&text.to_ascii_lowercase()).map_err(|_| invalid())
 }
 
 /// Parses a size, such as `64MB` or `1GiB`. Without a unit it is in bytes.
@@ -91,7 +78,9 @@ mod tests {
         for (text, ms) in [
             ("5", 5_000),
             ("0.5", 500),
-            (".5s", 500),
+            (".5", 500),
+            ("0.5s", 500),
+            ("1.5m", 90_000),
             ("7s", 7_000),
             ("20ms", 20),
             ("2m", 120_000),

@@ -6,9 +6,9 @@ use traitwire::RpcResult;
 trait Kv: Send + Sync {
     #[rpc(timeout = "2")]
     async fn a(&self) -> RpcResult<()>;
-    #[rpc(timeout = "1.5s")]
+    #[rpc(timeout = "10us")]
     async fn b(&self) -> RpcResult<()>;
-    #[rpc(timeout = "2w")]
+    #[rpc(timeout = "2x")]
     async fn c(&self) -> RpcResult<()>;
     #[rpc(timeout = "0s")]
     async fn d(&self) -> RpcResult<()>;

@@ -9,6 +9,7 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use percent_encoding::percent_decode_str;
 use schemars::generate::{Contract, SchemaSettings};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, Value};
@@ -224,26 +225,7 @@ fn real_names(root: &Root, contract: &Contract, definitions: &Map<String, Value>
 
 /// Decodes a name from a reference: a JSON pointer (RFC 6901, section 3) in a URL fragment (RFC 3986, section 3.5).
 pub(super) fn decoded(name: &str) -> String {
-    let mut bytes = Vec::new();
-    let mut rest = name.as_bytes();
-    while let [first, tail @ ..] = rest {
-        if *first == b'%'
-            && let Some(byte) = leading_hex_byte(tail)
-        {
-            bytes.push(byte);
-            rest = &tail[2..];
-        } else {
-            bytes.push(*first);
-            rest = tail;
-        }
-    }
-    String::from_utf8_lossy(&bytes).replace("~1", "/").replace("~0", "~")
-}
-
-/// The byte that the first two characters of `text` spell, if they are hexadecimal digits.
-fn leading_hex_byte(text: &[u8]) -> Option<u8> {
-    let digits = std::str::from_utf8(text.get(..2)?).ok()?;
-    u8::from_str_radix(digits, 16).ok()
+    percent_decode_str(name).decode_utf8_lossy().replace("~1", "/").replace("~0", "~")
 }
 
 /// The names from which schemars may have made `name` by adding a number, the shortest first: `Reply` and `Reply2` for

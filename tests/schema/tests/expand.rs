@@ -218,7 +218,7 @@ fn every_mistake_is_reported_in_one_run() {
         an RPC must take `&self`, because calls run concurrently
         an RPC argument must be owned: use `String` instead of `&str`
         an RPC can always fail: return `RpcResult<Option<String>>` instead of `Option<String>`
-        `hedge` must be a whole number and a unit, such as "20ms", "2s" or "1m"
+        `hedge` must be a number and a unit, such as "20ms", "2s" or "1m"
         `hedge` sends a second copy of a call, so the method must be `read_only`
         `retry` may execute a call twice, so the method must be `read_only` or `idempotent`
         an RPC argument must be owned: use `Vec<u8>` instead of `&[u8]`

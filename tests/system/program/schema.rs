@@ -49,7 +49,7 @@ fn every_method_and_every_document_is_described() {
 /// `docs` as a document of this name holds them.
 fn escaped(path: &str, docs: &str) -> String {
     match path {
-        "docs.html" => docs.replace('&', "&amp;").replace('\'', "&#39;").replace('"', "&quot;"),
+        "docs.html" => docs.replace('&', "&amp;"),
         _ if path.ends_with(".json") => json!(docs).to_string().trim_matches('"').to_owned(),
         _ => docs.to_owned(),
     }

@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::badges::badges;
 use super::escape;
 use super::parts::{fields, json_block, type_html};
-use super::prose::{inline, prose};
+use super::prose::prose;
 use crate::doc_comment::first_paragraph;
 use crate::documents::errors::example_error;
 use crate::documents::grpc::Table;
@@ -29,7 +29,7 @@ impl Catalogue {
         let anchor = escape(&method_anchor(method.name));
         let deprecated = method
             .deprecated
-            .map(|reason| format!("<p class=\"warning\"><strong>Deprecated:</strong> {}</p>", inline(reason)));
+            .map(|reason| format!("<div class=\"warning\">{}</div>", prose(&format!("**Deprecated:** {reason}"))));
         // The filter finds what a folded method shows, which is its first paragraph.
         let search = format!("{} {} {}", method.name, method.aliases.join(" "), first_paragraph(&method.description()));
         // People should not call internal methods: a vote for a new term, for example, deposes a leader.

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::escape;
-use super::prose::inline;
+use super::prose::prose;
 use crate::documents::outline::{Field, Outline};
 use crate::documents::text::{pretty, type_anchor};
 use crate::schema::Piece;
@@ -32,7 +32,7 @@ pub(super) fn fields(outline: &Outline<'_>) -> String {
     }
     if !outline.alternatives.is_empty() {
         let branches = outline.alternatives.iter().map(|branch| {
-            let docs = if branch.docs.is_empty() { String::new() } else { format!("<p>{}</p>", inline(branch.docs)) };
+            let docs = prose(branch.docs);
             format!("<li>{}{docs}</li>", type_html(&branch.pieces))
         });
         let title = if outline.fields.is_empty() { "One of" } else { "And one of" };
@@ -51,8 +51,7 @@ fn field(field: &Field<'_>) -> String {
     let deprecated = if field.is_deprecated { mark("deprecated") } else { String::new() };
     let notes: String =
         field.notes.iter().map(|note| format!("<span class=\"note\">{}</span>", escape(note))).collect();
-    let docs = field.docs.split("\n\n").filter(|docs| !docs.is_empty());
-    let docs: String = docs.map(|docs| format!("<p>{}</p>", inline(&docs.replace('\n', " ")))).collect();
+    let docs = prose(field.docs);
     format!(
         "<div><dt><code>{}</code>{optional}{deprecated}</dt><dd>{}{notes}{docs}</dd></div>",
         escape(field.name),

@@ -1,107 +1,55 @@
-//! Doc comments as HTML: the Markdown that they use most, with everything else as it is written and nothing unescaped.
+//! Doc comments as HTML. Their text stays text: raw HTML is escaped, links lead only to the web, and no image is loaded.
+
+use pulldown_cmark::{BrokenLink, CodeBlockKind, CowStr, Event, Options, Parser, Tag, TagEnd};
 
 use super::escape;
 
-/// A doc comment in HTML: paragraphs, lists, headings, fenced code; inside of lines code, emphasis and links.
+/// The HTML of a doc comment, which is in Markdown.
 pub(super) fn prose(docs: &str) -> String {
+    let parser = Parser::new_with_broken_link_callback(docs, Options::empty(), Some(link_to_item));
+    // For each open link, whether it has an element. An autolink can be inside of another link.
+    let mut links = Vec::new();
+    let events = parser.filter_map(|event| match event {
+        Event::Start(Tag::Link { dest_url, .. }) => {
+            let is_shown = is_web(&dest_url);
+            links.push(is_shown);
+            is_shown.then(|| html(format!("<a href=\"{}\" rel=\"noreferrer\">", escape(&dest_url))))
+        }
+        Event::End(TagEnd::Link) => links.pop()?.then(|| html("</a>")),
+        other => for_page(other),
+    });
     let mut out = String::new();
-    let mut lines = docs.lines().peekable();
-    while let Some(line) = lines.next() {
-        let text = line.trim();
-        if text.is_empty() {
-            continue;
-        }
-        if text.starts_with("```") {
-            let code: Vec<&str> = lines.by_ref().take_while(|line| !line.trim_start().starts_with("```")).collect();
-            out.push_str(&format!("<pre><code>{}</code></pre>", escape(&code.join("\n"))));
-        } else if let Some(heading) = heading(text) {
-            out.push_str(&format!("<p class=\"heading\">{}</p>", inline(heading)));
-        } else if let Some((list, first)) = item(text) {
-            out.push_str(&format!("<{list}>"));
-            // The list ends at a blank line. A line without a marker continues the current item.
-            let mut text = first.to_owned();
-            while let Some(next) = lines.next_if(|line| !line.trim().is_empty()) {
-                match item(next.trim()) {
-                    Some((_, next)) => {
-                        out.push_str(&format!("<li>{}</li>", inline(&text)));
-                        text = next.to_owned();
-                    }
-                    None => text = format!("{text} {}", next.trim()),
-                }
-            }
-            out.push_str(&format!("<li>{}</li></{list}>", inline(&text)));
-        } else {
-            let mut paragraph = text.to_owned();
-            let goes_on = |line: &&str| {
-                let text = line.trim();
-                !text.is_empty() && !text.starts_with("```") && item(text).is_none() && heading(text).is_none()
-            };
-            while let Some(line) = lines.next_if(goes_on) {
-                paragraph = format!("{paragraph} {}", line.trim());
-            }
-            out.push_str(&format!("<p>{}</p>", inline(&paragraph)));
-        }
-    }
+    pulldown_cmark::html::push_html(&mut out, events);
+    out.truncate(out.trim_end().len());
     out
 }
 
-/// The text of `line`, if it is a heading.
-fn heading(line: &str) -> Option<&str> {
-    line.strip_prefix('#')?.trim_start_matches('#').strip_prefix(' ')
+/// What the page shows for an event other than a link.
+fn for_page(event: Event<'_>) -> Option<Event<'_>> {
+    Some(match event {
+        Event::Html(text) | Event::InlineHtml(text) => Event::Text(text),
+        Event::Start(Tag::HtmlBlock) => Event::Start(Tag::Paragraph),
+        Event::End(TagEnd::HtmlBlock) => Event::End(TagEnd::Paragraph),
+        // Its description remains, as text.
+        Event::Start(Tag::Image { .. }) | Event::End(TagEnd::Image) => return None,
+        // Real headings would disturb the outline of the page.
+        Event::Start(Tag::Heading { .. }) => html("<p class=\"heading\">"),
+        Event::End(TagEnd::Heading(_)) => Event::End(TagEnd::Paragraph),
+        // The language would become a class, and the page has no use for it.
+        Event::Start(Tag::CodeBlock(_)) => Event::Start(Tag::CodeBlock(CodeBlockKind::Indented)),
+        Event::SoftBreak => Event::Text(" ".into()),
+        other => other,
+    })
 }
 
-/// If `line` is a list item, the HTML tag of its list (`ul` or `ol`) and the text after its marker.
-fn item(line: &str) -> Option<(&'static str, &str)> {
-    if let Some(item) = line.strip_prefix("- ").or_else(|| line.strip_prefix("* ")) {
-        return Some(("ul", item));
-    }
-    let is_digit = |letter: char| letter.is_ascii_digit();
-    let after_number = line.strip_prefix(is_digit)?.trim_start_matches(is_digit);
-    Some(("ol", after_number.strip_prefix(". ")?))
+fn html<'a>(markup: impl Into<CowStr<'a>>) -> Event<'a> {
+    Event::InlineHtml(markup.into())
 }
 
-/// A piece of a line in HTML: code, emphasis and links.
-pub(super) fn inline(mut text: &str) -> String {
-    let mut out = String::new();
-    while let Some(at) = text.find(['`', '*', '[']) {
-        let (before, rest) = text.split_at(at);
-        out.push_str(&escape(before));
-        let (html, rest) = marked(rest);
-        out.push_str(&html);
-        text = rest;
-    }
-    out + &escape(text)
-}
-
-/// Converts the markup that begins `text` with a backtick, `*` or `[`. Returns its HTML and the rest of `text`.
-fn marked(text: &str) -> (String, &str) {
-    let delimited = |mark: &str| {
-        let (inner, rest) = text.strip_prefix(mark)?.split_once(mark)?;
-        // A mark before a space is not markup, as in `2 * 3`.
-        if inner.is_empty() || inner.starts_with(' ') { None } else { Some((inner, rest)) }
-    };
-    if let Some((code, rest)) = delimited("`") {
-        return (format!("<code>{}</code>", escape(code)), rest);
-    }
-    if let Some((strong, rest)) = delimited("**") {
-        return (format!("<strong>{}</strong>", inline(strong)), rest);
-    }
-    if let Some((weak, rest)) = delimited("*") {
-        return (format!("<em>{}</em>", inline(weak)), rest);
-    }
-    if let Some((label, rest)) = text.strip_prefix('[').and_then(|text| text.split_once(']')) {
-        let target = rest.strip_prefix('(').and_then(|rest| rest.split_once(')'));
-        if let Some((url, rest)) = target.filter(|(url, _)| is_web(url)) {
-            return (format!("<a href=\"{}\" rel=\"noreferrer\">{}</a>", escape(url), inline(label)), rest);
-        }
-        // A link to an item of the source, which leads nowhere here.
-        if label.starts_with('`') && label.ends_with('`') {
-            return (inline(label), target.map_or(rest, |(_, rest)| rest));
-        }
-    }
-    // The mark stands for itself.
-    let (mark, rest) = text.split_at(1);
-    (escape(mark), rest)
+/// Makes ``[`Name`]`` a link without a target, so that its brackets go. It names an item of the source.
+fn link_to_item(link: BrokenLink<'_>) -> Option<(CowStr<'_>, CowStr<'_>)> {
+    let is_item = link.reference.starts_with('`') && link.reference.ends_with('`');
+    is_item.then(|| ("".into(), "".into()))
 }
 
 /// Whether a link is one that a page may follow: no scripts. `../` is the root of the server that has the page.
@@ -116,7 +64,7 @@ mod tests {
 
     #[track_caller]
     fn check(docs: &str, expected: &str) {
-        assert_eq!(prose(docs), expected);
+        assert_eq!(prose(docs).replace('\n', ""), expected);
     }
 
     #[test]
@@ -138,7 +86,12 @@ mod tests {
     #[test]
     fn nothing_comes_through_as_html() {
         check("<script>alert(1)</script>", "<p>&lt;script&gt;alert(1)&lt;/script&gt;</p>");
-        check("[x](javascript:alert(1))", "<p>[x](javascript:alert(1))</p>");
+        check("[x](javascript:alert(1))", "<p>x</p>");
+        check("[x](JAVA&#115;cript:a) <data:text/html,a> <a@e.org>", "<p>x data:text/html,a a@e.org</p>");
+        check("[x][y]\n\n[y]: //e.org", "<p>x</p>");
+        check("a <img src=x onerror=y> Vec<T>", "<p>a &lt;img src=x onerror=y&gt; Vec&lt;T&gt;</p>");
+        check("![a <b>](https://e.org/a.png)", "<p>a &lt;b&gt;</p>");
+        check("```\"><i>\na\n```", "<pre><code>a</code></pre>");
         check("[x](https://a\"onclick=1)", "<p><a href=\"https://a&quot;onclick=1\" rel=\"noreferrer\">x</a></p>");
         check("**`<b>`** *<i>*", "<p><strong><code>&lt;b&gt;</code></strong> <em>&lt;i&gt;</em></p>");
     }
