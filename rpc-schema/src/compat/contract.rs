@@ -221,14 +221,23 @@ impl Exchange {
     }
 }
 
+/// How much of an invalid `format` an error shows.
+const FORMAT_CHARS_MAX: usize = 40;
+
 /// Fails unless `document` has a known format, before its content is parsed.
 pub(crate) fn check_format(document: &Value, kind: &str) -> Result<(), SchemaError> {
-    match document.get("format").and_then(Value::as_u64) {
+    let Some(format) = document.get("format") else {
+        return Err(SchemaError::Document(format!("it is not a {kind}: the number `format` is missing")));
+    };
+    match format.as_u64() {
         Some(found) if found == u64::from(CONTRACT_FORMAT) || found == u64::from(EXTENDED_FORMAT) => Ok(()),
         Some(found) => Err(SchemaError::Document(format!(
             "the {kind} has format {found}; this binary reads format {CONTRACT_FORMAT} or {EXTENDED_FORMAT}"
         ))),
-        None => Err(SchemaError::Document(format!("it is not a {kind}: the number `format` is missing"))),
+        None => Err(SchemaError::Document(format!(
+            "the `format` of the {kind} is {:.FORMAT_CHARS_MAX$}: write a whole number, without quotes or a decimal point",
+            format.to_string()
+        ))),
     }
 }
 

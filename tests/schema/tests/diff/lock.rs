@@ -95,6 +95,11 @@ fn other_documents_and_newer_formats_have_different_errors() {
     let error = |document| ContractLock::from_json(&document).unwrap_err().to_string();
     assert_eq!(error(json!([])), "it is not a lock: the number `format` is missing");
     assert_eq!(error(json!({ "format": 9 })), "the lock has format 9; this binary reads format 1 or 2");
+    for (format, shown) in [(json!(2.0), "2.0"), (json!("2"), r#""2""#), (json!(null), "null")] {
+        let expected =
+            format!("the `format` of the lock is {shown}: write a whole number, without quotes or a decimal point");
+        assert_eq!(error(json!({ "format": format })), expected);
+    }
     let wrong = json!({ "format": 1, "fingerprint": "", "services": [{ "name": 1 }], "types": {} });
     let error = Contract::from_json(&wrong).unwrap_err().to_string();
     assert!(error.starts_with("it is not a valid contract: ") && error.contains("string"), "{error}");
