@@ -344,7 +344,7 @@ async fn damaged_requests_for_streams_hurt_nobody() {
         ] {
             let request = [head.into_bytes(), rest].concat();
             let (_, status) = soon(begin(target.process.url(), &request)).await;
-            assert!([200, 400, 503].contains(&status), "{status}: {}", String::from_utf8_lossy(&request));
+            assert!([200, 400, 413, 503].contains(&status), "{status}: {}", String::from_utf8_lossy(&request));
         }
     }
     target.serves(descriptors, resident).await;

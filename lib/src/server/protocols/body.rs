@@ -5,11 +5,13 @@ use std::time::Duration;
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::FutureExt;
-use http::{HeaderMap, StatusCode, header};
+use http::request::Parts;
+use http::{StatusCode, Version, header};
 use http_body_util::BodyExt;
 use hyper::body::Body as _;
 use tokio::time::Instant;
 
+use crate::envelope;
 use crate::error::RpcError;
 use crate::server::admission::bodies::{Bodies, BodyBuffer};
 use crate::server::admission::budget::Reservation;
@@ -17,6 +19,52 @@ use crate::server::admission::limits::Limits;
 use crate::server::admission::source::RequestSource;
 use crate::server::response::Rejection;
 use crate::server::state::{ServerState, shutting_down};
+
+/// What the head of a request says about its body.
+#[derive(Clone, Copy)]
+pub(super) struct Expected {
+    /// Whether it counts among the bodies of peers.
+    pub(super) is_peer: bool,
+    /// When the caller stops waiting.
+    pub(super) deadline: Option<Instant>,
+    pub(super) layout: Layout,
+}
+
+/// Whether the first bytes of a body announce its length.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Layout {
+    Plain,
+    Envelope,
+    #[cfg(feature = "grpc")]
+    EnvelopeInBase64,
+}
+
+/// The first bytes of a body. Eight letters of base64 hold the five bytes of an envelope's head.
+#[derive(Default)]
+struct Beginning {
+    bytes: [u8; 8],
+    length: usize,
+}
+
+impl Beginning {
+    fn extend(&mut self, chunk: &[u8]) {
+        let taken = chunk.len().min(self.bytes.len() - self.length);
+        self.bytes[self.length..][..taken].copy_from_slice(&chunk[..taken]);
+        self.length += taken;
+    }
+
+    /// The size of the envelope that these bytes announce, with its head.
+    fn announced(&self, layout: Layout) -> Option<usize> {
+        let bytes = &self.bytes[..self.length];
+        let (_, length) = match layout {
+            Layout::Plain => return None,
+            Layout::Envelope => envelope::head(bytes)?,
+            #[cfg(feature = "grpc")]
+            Layout::EnvelopeInBase64 => envelope::head(&super::grpc::from_text(bytes).ok()?)?,
+        };
+        Some(length.saturating_add(envelope::HEAD_BYTES))
+    }
+}
 
 /// What has arrived of a body.
 enum Arrived<'a> {
@@ -32,17 +80,18 @@ enum Arrived<'a> {
 pub(super) async fn receive(
     state: &ServerState,
     source: RequestSource<'_>,
-    headers: &HeaderMap,
+    head: &Parts,
     body: Body,
-    is_peer: bool,
+    expected: Expected,
 ) -> Result<Bytes, Rejection> {
+    let is_peer = expected.is_peer;
     // While this lives, the connection counts as waiting for a body from its caller.
     let _receiving = source.connection.map(|connection| connection.begin_body());
     if is_peer && let Some(connection) = source.connection {
         // The connections of peers are the last to be closed to make room.
         connection.set_peer();
     }
-    let body = read(state, state.bodies(is_peer), headers, body).await?;
+    let body = read(state, head, body, expected).await?;
     // The quota of an address does not apply to peers.
     if is_peer {
         return Ok(body);
@@ -50,23 +99,25 @@ pub(super) async fn receive(
     Ok(state.count_body(body)?)
 }
 
-/// Reads a body, and reserves room for it in `bodies` until the result is dropped. Fails if the body is too large, too
-/// slow or cut off, if there is no room, or if the server shuts down meanwhile.
+/// Reads a body, and reserves room for it until the result is dropped. Fails if the body is too large, too slow or cut
+/// off, if there is no room, if the caller's deadline passes, or if the server shuts down meanwhile.
 ///
 /// A body that is too large or finds no room is still read and discarded, up to `discarded_body_bytes`, so that a
 /// caller that is still sending can read the rejection afterwards.
-async fn read(state: &ServerState, bodies: &Bodies, headers: &HeaderMap, mut body: Body) -> Result<Bytes, Rejection> {
+async fn read(state: &ServerState, head: &Parts, mut body: Body, expected: Expected) -> Result<Bytes, Rejection> {
+    let bodies = state.bodies(expected.is_peer);
     let limits = state.limits();
     let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     let is_too_large = announced > limits.body_bytes;
     // A caller that waits for permission to send, or that would send far too much, is answered at once.
-    if is_too_large && (headers.contains_key(header::EXPECT) || announced > limits.discarded_body_bytes) {
+    if is_too_large && (head.headers.contains_key(header::EXPECT) || announced > limits.discarded_body_bytes) {
         return Err(too_large(limits));
     }
     let since = Instant::now();
     let mut total = 0_usize;
+    let mut beginning = Beginning::default();
     let mut arrived = if is_too_large { Arrived::Rejected(too_large(limits)) } else { Arrived::Nothing };
-    while let Some(frame) = next_frame(state, &mut body, since, total).await? {
+    while let Some(frame) = next_frame(state, &mut body, since, total, expected.deadline).await? {
         // The `?` above is for a timeout or a shutdown. This error comes from the connection.
         let frame = frame.map_err(|error| {
             RpcError::invalid_argument(format!("the request ended before its body was complete: {error}"))
@@ -74,7 +125,14 @@ async fn read(state: &ServerState, bodies: &Bodies, headers: &HeaderMap, mut bod
         // Trailers are ignored.
         let Ok(chunk) = frame.into_data() else { continue };
         total = total.saturating_add(chunk.len());
-        if total > limits.body_bytes && !matches!(arrived, Arrived::Rejected(_)) {
+        beginning.extend(&chunk);
+        let in_envelope = beginning.announced(expected.layout).unwrap_or(0);
+        // HTTP/2 can end one request alone, so a caller that is still sending gets the rejection all the same.
+        let is_discarded = head.version != Version::HTTP_2 && in_envelope <= limits.discarded_body_bytes;
+        if in_envelope > limits.body_bytes && !is_discarded {
+            return Err(too_large(limits));
+        }
+        if total.max(in_envelope) > limits.body_bytes && !matches!(arrived, Arrived::Rejected(_)) {
             arrived = Arrived::Rejected(too_large(limits));
         }
         arrived = match arrived {
@@ -115,13 +173,14 @@ fn add<'a>(before: Arrived<'a>, chunk: Bytes, bodies: &'a Bodies, announced: usi
 
 type NextFrame = Option<Result<hyper::body::Frame<Bytes>, axum::Error>>;
 
-/// Waits for the next frame of a body; `None` at its end. Fails if the body is too slow or the server shuts down. The
-/// body began to arrive at `since`, and `total` bytes have come so far.
+/// Waits for the next frame of a body; `None` at its end. Fails if the body is too slow, the `deadline` of
+/// its caller passes, or the server shuts down. The body began to arrive at `since`, and `total` bytes have come so far.
 pub(super) async fn next_frame(
     state: &ServerState,
     body: &mut Body,
     since: Instant,
     total: usize,
+    deadline: Option<Instant>,
 ) -> Result<NextFrame, Rejection> {
     let mut frame = body.frame();
     // Most bodies are there already. This saves them the timer.
@@ -132,23 +191,55 @@ pub(super) async fn next_frame(
     // By default a body has 10 s, and one more for each 64 KiB that has arrived.
     let seconds = total / limits.body_bytes_per_second.max(1);
     let time_for_size = Duration::from_secs(u64::try_from(seconds).unwrap_or(u64::MAX));
-    let too_slow = async {
-        match since.checked_add(limits.body_timeout.saturating_add(time_for_size)) {
-            Some(end) => tokio::time::sleep_until(end).await,
-            None => std::future::pending().await,
+    let too_slow = since.checked_add(limits.body_timeout.saturating_add(time_for_size));
+    // The timers are boxed, because the future of each request would otherwise have room for them.
+    let rejection = Box::pin(async {
+        tokio::select! {
+            () = sleep_until(too_slow) => {
+                let error = RpcError::deadline_exceeded("the body took too long to arrive").not_executed();
+                Rejection::new(StatusCode::REQUEST_TIMEOUT, error)
+            }
+            () = sleep_until(deadline) => {
+                RpcError::deadline_exceeded("the deadline passed before the body had arrived").not_executed().into()
+            }
+            () = state.shutdown_begun() => shutting_down().into(),
         }
-    };
+    });
     tokio::select! {
+        biased;
         frame = frame => Ok(frame),
-        () = too_slow => {
-            let error = RpcError::deadline_exceeded("the body took too long to arrive").not_executed();
-            Err(Rejection::new(StatusCode::REQUEST_TIMEOUT, error))
-        }
-        () = state.shutdown_begun() => Err(shutting_down().into()),
+        rejection = rejection => Err(rejection),
+    }
+}
+
+/// Sleeps forever without an `end`.
+async fn sleep_until(end: Option<Instant>) {
+    match end {
+        Some(end) => tokio::time::sleep_until(end).await,
+        None => std::future::pending().await,
     }
 }
 
 pub(super) fn too_large(limits: &Limits) -> Rejection {
     let message = format!("the body is larger than {} bytes, the limit of this server", limits.body_bytes);
     Rejection::new(StatusCode::PAYLOAD_TOO_LARGE, RpcError::resource_exhausted(message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_envelope_announces_its_size_however_it_is_split() {
+        let announced = |layout, chunks: &[&[u8]]| {
+            let mut beginning = Beginning::default();
+            chunks.iter().for_each(|chunk| beginning.extend(chunk));
+            beginning.announced(layout)
+        };
+        assert_eq!(announced(Layout::Envelope, &[b"\0\0\0\x01"]), None);
+        assert_eq!(announced(Layout::Envelope, &[b"\0\0", b"", b"\0\x01\0 and more", b"!"]), Some(261));
+        assert_eq!(announced(Layout::Plain, &[b"\0\0\0\x01\0"]), None);
+        #[cfg(feature = "grpc")]
+        assert_eq!(announced(Layout::EnvelopeInBase64, &[b"AAAA", b"AQBhYmNk"]), Some(261));
+    }
 }

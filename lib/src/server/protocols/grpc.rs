@@ -20,7 +20,7 @@ use traitwire_schema::nearest;
 pub(super) use self::expand::{compress_reply, decompress_body};
 use self::reply::Replies;
 use self::wire::{Protocol, Wire};
-use super::body;
+use super::body::{self, Expected};
 use super::input::Input;
 use super::streams;
 use crate::call::{Call, ReplyHeaders};
@@ -246,8 +246,8 @@ async fn read_call(
             message.ok_or_else(|| RpcError::invalid_argument("a GET needs the query `?message=...`"))?
         } else {
             // A body in these protocols always counts among those of clients.
-            let is_peer = false;
-            body::receive(state, source, &head.headers, body, is_peer).await?
+            let expected = Expected { is_peer: false, deadline, layout: wire.protocol.layout() };
+            body::receive(state, source, &head, body, expected).await?
         };
         // A single message of Connect has no envelope, so only the headers or the query say whether it is compressed.
         let (is_compressed, message) = if wire.protocol == Protocol::Connect {
@@ -302,7 +302,7 @@ fn is_compressed(flags: u8, is_gzip: bool) -> RpcResult<bool> {
 }
 
 /// The bytes of a body in base64. Each piece that a client has sent may have padding of its own.
-fn from_text(text: &[u8]) -> RpcResult<Bytes> {
+pub(super) fn from_text(text: &[u8]) -> RpcResult<Bytes> {
     // Four characters of base64 are three bytes.
     let mut bytes = Vec::with_capacity(text.len() / 4 * 3);
     for piece in text.trim_ascii().split(|byte| *byte == b'=').filter(|piece| !piece.is_empty()) {

@@ -175,7 +175,8 @@ impl Input {
             if length.is_some() {
                 break true;
             }
-            let Some(frame) = next_frame(state, body, since, taken).await.map_err(Rejection::into_error)? else {
+            // The call has begun, and watches its deadline itself.
+            let Some(frame) = next_frame(state, body, since, taken, None).await.map_err(Rejection::into_error)? else {
                 break false;
             };
             *chunk = frame.map_err(|_| cut_off())?.into_data().unwrap_or_default();

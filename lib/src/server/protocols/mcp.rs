@@ -14,10 +14,12 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode, header};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 use traitwire_schema::{Tool, nearest};
 
 use self::reply::{Failure, KeyUse, Reply};
 use self::request::{HANDSHAKE_REVISIONS, Params, REVISIONS, Request};
+use super::body::{Expected, Layout};
 use super::text::{self, BodyKind};
 use crate::call::{Call, ReplyHeaders, TRACEPARENT};
 use crate::error::{Code, RpcError, RpcResult};
@@ -52,11 +54,14 @@ pub(super) async fn answer(state: &ServerState, source: RequestSource<'_>, head:
         // The body will not be read. If the caller may still be sending it, the response also closes the connection.
         Err(rejection) => return source.leave_unread(&body, refuse(rejection)),
     };
-    let body = match text::receive(state, source, &head.headers, body, BodyKind { is_gzip, is_peer: false }).await {
+    // All requests of a batch share it. `serve` refuses a malformed timeout, once the request's id is known.
+    let deadline = content::deadline(&head.headers).unwrap_or(None);
+    let expected = Expected { is_peer: false, deadline, layout: Layout::Plain };
+    let body = match text::receive(state, source, &head, body, BodyKind { is_gzip, expected }).await {
         Ok(body) => body,
         Err(rejection) => return refuse(rejection),
     };
-    let call = unnamed_call(source, head);
+    let call = unnamed_call(source, head, deadline);
     if body.trim_ascii_start().starts_with(b"[") && request::allows_batches(&call.headers) {
         return batch::answer(state, &call, &body).await.unwrap_or_else(|failure| failure.into_response(None));
     }
@@ -68,13 +73,12 @@ pub(super) async fn answer(state: &ServerState, source: RequestSource<'_>, head:
 
 /// A call that has no method yet. It carries the caller's headers and extensions, by which the layers judge each tool
 /// that is called or listed.
-fn unnamed_call(source: RequestSource<'_>, head: Parts) -> Call {
+fn unnamed_call(source: RequestSource<'_>, head: Parts, deadline: Option<Instant>) -> Call {
     Call {
         method: "".into(),
         descriptor: None,
         arguments: Bytes::from_static(b"{}"),
-        // All requests of a batch share it. `serve` refuses a malformed timeout, once the request's id is known.
-        deadline: content::deadline(&head.headers).unwrap_or(None),
+        deadline,
         headers: Arc::new(head.headers),
         extensions: source.extensions(head.extensions),
         reply_headers: None,

@@ -15,6 +15,7 @@ use traitwire_schema::MethodDescriptor;
 use super::batch;
 use super::batch::replies::Answer;
 use super::batch::requests::RequestContext;
+use super::body::{Expected, Layout};
 use super::grpc::{self, GrpcRequest};
 use super::input::Input;
 #[cfg(feature = "documents")]
@@ -23,7 +24,7 @@ use super::streams;
 use super::text::{self, BodyKind};
 use super::websocket;
 use crate::call::{Call, PEER, ReplyHeaders};
-use crate::error::{Code, RpcError};
+use crate::error::{Code, RpcError, RpcResult};
 use crate::headers::find_header;
 use crate::jsonrpc::{self, ErrorObject, is_array};
 use crate::log::Excerpt;
@@ -114,7 +115,7 @@ async fn route(
     if state.is_only_monitoring() {
         return monitor(state, &path, &head).ok_or_else(|| nothing_at(&path));
     }
-    let target = Target::at(state, path);
+    let target = Target::at(state, path, &head);
     let descriptor = target.descriptor;
     // A read-only method can also be called by GET, with its arguments in the query.
     if head.method == Method::GET
@@ -142,46 +143,52 @@ async fn route(
         let input = StreamSlot::filled(Input::new(state, source, method, body)?.into_lines());
         return call(state, source, target, Payload::Stream(input), head).await;
     }
+    let is_stream = descriptor.is_some_and(MethodDescriptor::is_stream);
     // This checks the content type and the compression. Only a method with a stream accepts Connect's envelopes.
-    let is_gzip = match content::check(&head.headers, descriptor.is_some_and(MethodDescriptor::is_stream)) {
+    let is_gzip = match content::check(&head.headers, is_stream) {
         Ok(is_gzip) => is_gzip,
         Err(rejection) => return Ok(source.leave_unread(&body, rejection.into_response())),
     };
-    // The methods of JSON-RPC are not known before the body is read, so a header tells whose budget it takes.
-    let is_peer = if is_root {
-        state.reserves_for_peers() && head.headers.contains_key(&PEER)
-    } else {
-        state.is_for_peers(&target.name)
-    };
-    let body = text::receive(state, source, &head.headers, body, BodyKind { is_gzip, is_peer }).await?;
+    let is_peer = if is_root { is_batch_of_peer(state, &head) } else { state.is_for_peers(&target.name) };
+    let layout = if is_stream && !is_gzip { streams::layout(&head.headers) } else { Layout::Plain };
+    let expected = Expected { is_peer, deadline: *target.deadline.as_ref().unwrap_or(&None), layout };
+    let body = text::receive(state, source, &head, body, BodyKind { is_gzip, expected }).await?;
     if is_root {
         // This comes after the body, because a caller that is still sending it would not get the answer.
         if !state.mount().has_batches() {
             return Err(no_batches());
         }
-        return Ok(Box::pin(json_rpc(state, source, head, body, is_peer)).await);
+        return Ok(Box::pin(json_rpc(state, source, head, body, target.deadline)).await);
     }
     let arguments = if body.is_empty() { Bytes::from_static(b"{}") } else { body };
     call(state, source, target, Payload::Arguments(arguments), head).await
 }
 
-/// What the path of a request names.
+/// The methods of JSON-RPC are not known before the body is read, so a header tells whose budget it takes.
+fn is_batch_of_peer(state: &ServerState, head: &Parts) -> bool {
+    state.reserves_for_peers() && head.headers.contains_key(&PEER)
+}
+
+/// What a request asks for, and until when.
 struct Target {
     /// The name of the method, or the path itself if no method is known there.
     name: Cow<'static, str>,
     descriptor: Option<&'static MethodDescriptor>,
+    /// The time counts from the arrival of the head. A malformed timeout is refused after the body has been read, so
+    /// that a caller that is still sending gets the response.
+    deadline: RpcResult<Option<Instant>>,
 }
 
 impl Target {
     /// Looks up the method with this name or alias.
-    fn at(state: &ServerState, name: Cow<'_, str>) -> Self {
+    fn at(state: &ServerState, name: Cow<'_, str>, head: &Parts) -> Self {
         let descriptor = state.method(&name);
         let name = match descriptor {
             // Borrowing the name saves an allocation. An alias differs from it, and is kept as the caller wrote it.
             Some(method) if method.name == name => Cow::Borrowed(method.name),
             Some(_) | None => Cow::Owned(name.into_owned()),
         };
-        Self { name, descriptor }
+        Self { name, descriptor, deadline: content::deadline(&head.headers) }
     }
 }
 
@@ -197,9 +204,10 @@ async fn json_rpc(
     source: RequestSource<'_>,
     head: Parts,
     body: Bytes,
-    is_peer: bool,
+    deadline: RpcResult<Option<Instant>>,
 ) -> Response<Body> {
-    let deadline = match content::deadline(&head.headers) {
+    let is_peer = is_batch_of_peer(state, &head);
+    let deadline = match deadline {
         Ok(deadline) => deadline,
         Err(error) => {
             let error = ErrorObject { code: jsonrpc::INVALID_REQUEST, ..error.into() };
@@ -240,11 +248,11 @@ async fn json_rpc(
 async fn call(
     state: &ServerState,
     source: RequestSource<'_>,
-    Target { name, descriptor }: Target,
+    Target { name, descriptor, deadline }: Target,
     payload: Payload,
     head: Parts,
 ) -> Result<Response<Body>, Rejection> {
-    let deadline = content::deadline(&head.headers)?;
+    let deadline = deadline?;
     let reply_headers = ReplyHeaders::default();
     let is_get = head.method == Method::GET;
     let is_event_source = is_get && streams::accepts_events(&head.headers);

@@ -18,6 +18,7 @@ use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use traitwire_schema::StreamDescriptor;
 
+use super::body::Layout;
 use crate::call::Call;
 use crate::error::{Code, RpcError, RpcResult};
 use crate::server::admission::budget::{UNCOUNTED_BYTES, without_spare_room};
@@ -97,6 +98,11 @@ pub(super) async fn answer(
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
+}
+
+/// How the body of a request for a stream holds the arguments.
+pub(super) fn layout(headers: &HeaderMap) -> Layout {
+    if Encoding::from_headers(headers) == Encoding::Connect { Layout::Envelope } else { Layout::Plain }
 }
 
 /// Whether a request asks for server-sent events by name, as an `EventSource` does.

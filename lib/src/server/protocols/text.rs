@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use bytes::Bytes;
-use http::HeaderMap;
+use http::request::Parts;
 
 use super::{body, grpc};
 use crate::server::admission::content;
@@ -10,23 +10,22 @@ use crate::server::admission::source::RequestSource;
 use crate::server::response::Rejection;
 use crate::server::state::ServerState;
 
-/// What the head of a request says about its body.
+/// What the head of a request says about its text.
 #[derive(Clone, Copy)]
 pub(super) struct BodyKind {
     pub(super) is_gzip: bool,
-    /// Whether it counts among the bodies of peers.
-    pub(super) is_peer: bool,
+    pub(super) expected: body::Expected,
 }
 
 /// The body, decompressed and without a byte order mark.
 pub(super) async fn receive(
     state: &ServerState,
     source: RequestSource<'_>,
-    headers: &HeaderMap,
+    head: &Parts,
     body: Body,
     kind: BodyKind,
 ) -> Result<Bytes, Rejection> {
-    let mut body = body::receive(state, source, headers, body, kind.is_peer).await?;
+    let mut body = body::receive(state, source, head, body, kind.expected).await?;
     if kind.is_gzip {
         body = Box::pin(grpc::decompress_body(state, body)).await?;
     }

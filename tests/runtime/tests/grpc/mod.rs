@@ -8,3 +8,4 @@ mod http2;
 mod idempotency;
 mod lab;
 mod numbers;
+mod unfinished;

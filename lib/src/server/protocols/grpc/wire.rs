@@ -9,6 +9,7 @@ use crate::error::{RpcError, RpcResult};
 use crate::grpc::frame;
 use crate::log::Excerpt;
 use crate::server::admission::content;
+use crate::server::protocols::body::Layout;
 
 pub(super) static CONNECT_ENCODING: HeaderName = HeaderName::from_static("connect-content-encoding");
 static CONNECT_ACCEPT_ENCODING: HeaderName = HeaderName::from_static("connect-accept-encoding");
@@ -28,6 +29,15 @@ impl Protocol {
     /// Whether a call ends with `grpc-status`.
     pub(super) fn has_status(self) -> bool {
         matches!(self, Self::Grpc | Self::Web | Self::WebText)
+    }
+
+    /// How the body of a request holds its message.
+    pub(super) fn layout(self) -> Layout {
+        match self {
+            Self::Connect => Layout::Plain,
+            Self::Grpc | Self::Web | Self::ConnectStream => Layout::Envelope,
+            Self::WebText => Layout::EnvelopeInBase64,
+        }
     }
 }
 
