@@ -11,7 +11,7 @@
 
 use schemars::{Schema, SchemaGenerator};
 
-/// The keyword with the kind of a table's keys, in the schema of a state. Earlier releases ignore it.
+/// The keyword with the kind of a table's keys, in the schema of a state.
 pub(crate) const KEYWORD: &str = "x-table-key";
 
 /// The `meta_schema` of a generator that describes a state for a contract. It appears in no schema.

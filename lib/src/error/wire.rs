@@ -153,7 +153,7 @@ fn encode_detail(detail: &Value) -> Value {
 }
 
 /// The detail in an entry that [`encode_detail`] made. Any other entry is a detail itself: other servers make such
-/// entries, and so do older releases of Traitwire.
+/// entries.
 fn decode_detail(entry: Value) -> Value {
     content(&entry).and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or(entry)
 }

@@ -75,9 +75,6 @@ impl HttpService {
     /// Each request runs one call, so middleware acts on a call as it does on any other route: `route_layer`, guards by
     /// path, spans, task-locals, timeouts and cookies. Stubs notice that, and send each call alone.
     /// [`HttpService::router_with`] adds batches and other protocols.
-    ///
-    /// Stubs of release 0.1.5 and earlier need [`CoalesceLimits::disabled`](crate::CoalesceLimits::disabled), or a
-    /// router with batches.
     pub fn router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
         self.router_with(RouterConfig::new())
     }

@@ -27,7 +27,6 @@ pub(super) use method::{MethodAttributes, conditional, has_option, is_rpc, rejec
 pub(super) use parameter::ParameterAttributes;
 pub(super) use service::ServiceAttributes;
 pub(super) use task::TASK_OPTIONS;
-pub(super) use versions::VersionAttributes;
 
 /// The options of `#[service(..)]`.
 const SERVICE_OPTIONS: &[&str] = &[

@@ -36,7 +36,7 @@ const STYLE: &str = include_str!("html/page.css");
 /// What the page may do: run its own script and style, which the browser recognizes by their SHA-256, and call the
 /// server that it comes from. A test fails, and prints the new hashes, when `page.js` or `page.css` changes.
 const POLICY: &str = "default-src 'none'; script-src 'sha256-cmhXhu8+v5lwpf6aA7+YTk2T5gU2QtUd4kE3LPPb2PE='; \
-style-src 'sha256-N4jtZJDSfNW8MDqrHgHSIWHRrmz0NBxvxchDgUgcJg4='; img-src data:; connect-src 'self'; \
+style-src 'sha256-jny49JzL3iD8/dmzCCL+a5pU0Jz62I9eiWvqFne6OMQ='; img-src data:; connect-src 'self'; \
 base-uri 'none'; form-action 'none'";
 
 /// Where a reader enters the token for the calls of the page.
