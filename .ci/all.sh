@@ -2,7 +2,7 @@
 # The steps that only `.ci/run all` has. Those without a function here are scripts in this directory.
 
 FULL=(licences workflows simulator seeds slow errors upgrade soak attack user light ruff console documentation
-    crates newest semver targets foreign descriptions python callers browser mcp names balancers package kubernetes bench)
+    crates newest targets foreign descriptions python callers browser mcp names balancers package kubernetes bench)
 
 # How long one run of every scenario of the soak may take, in seconds.
 SOAK_MAX=600
@@ -75,12 +75,10 @@ step_slow() {
 step_errors() { timeout "$TESTS_MAX" cargo test --test fail; }
 
 step_upgrade() {
-    # One build makes all three, so that their dependencies are compiled once.
-    TRAITWIRE_RELEASE_MODEL=$(.ci/build-commit b6070811 traitwire jobs model | tail -n 1)
-    TRAITWIRE_RELEASE_SEATS=$(.ci/build-commit ff563c3d traitwire jobs seats | tail -n 1)
-    TRAITWIRE_RELEASE=$(release_programs)
-    TRAITWIRE_RELEASE_JOBS=$(release_jobs)
-    export TRAITWIRE_RELEASE TRAITWIRE_RELEASE_JOBS TRAITWIRE_RELEASE_MODEL TRAITWIRE_RELEASE_SEATS
+    # The tests would build these too, but several at a time, and within their time limit.
+    .ci/build-commit "$LAST_RELEASE" traitwire jobs
+    .ci/build-commit b6070811 traitwire jobs
+    .ci/build-commit 011d50b8 jobs
     cargo build-deep
     timeout "$TESTS_MAX" cargo deep --test releases -- --ignored rolling::
 }
@@ -95,6 +93,16 @@ step_soak() {
 step_user() {
     cargo clippy -p traitwire-user --all-targets -- -D warnings
     timeout "$TESTS_MAX" cargo test --no-fail-fast --profile plain -p traitwire-user
+
+    need git npm
+    need_venv
+    install_python tests/foreign/client_py/requirements.txt "$cache/client-py"
+    install_typescript tests/foreign/typescript "$cache/typescript"
+    cargo build --example jobs --example counter
+    local python=("$cache/client-py/bin/python" -B)
+    "${python[@]}" -m pytest --quiet -p no:cacheprovider tests/user/test_programs.py
+    no_proxy=127.0.0.1 "${python[@]}" tests/user/programs.py "$target/programs" \
+        check "$target/debug/examples" "$cache/typescript/node_modules"
 }
 
 # Every other step has our lock file, and a user's crate does not.

@@ -1,37 +1,12 @@
-# shellcheck shell=bash
+# shellcheck shell=bash disable=SC2034
 # What the steps of the gate know about the programs of others.
 
-# The commit whose API `.ci/semver` compares with today's.
-LAST_RELEASE=ff563c3d
-# The commits from which a cluster is upgraded under load.
-UPGRADED_RELEASES=(e36efbb d3403db9 b6070811 011d50b8 "$LAST_RELEASE")
-# Those of them that have the example `jobs`, which is upgraded too.
-UPGRADED_JOBS=(d3403db9 b6070811 011d50b8 "$LAST_RELEASE")
+# The commit from which a cluster is upgraded node by node, and whose frozen programs must keep working.
+LAST_RELEASE=1c811672
 
 # Where the gate keeps what it installs and what it builds of others, for all clones on this machine.
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/traitwire
 mkdir -p "$cache"
-
-# Prints the binaries of those commits as a value for TRAITWIRE_RELEASE, and builds the missing ones.
-release_programs() { binaries_of traitwire "${UPGRADED_RELEASES[@]}"; }
-
-# The same for TRAITWIRE_RELEASE_JOBS.
-release_jobs() { binaries_of jobs "${UPGRADED_JOBS[@]}"; }
-
-# `binaries_of NAME COMMIT...` prints the path of one binary of each commit, separated by `:`.
-binaries_of() {
-    local name=$1 commit program programs=
-    shift
-    for commit in "$@"; do
-        # One build makes both, so that their dependencies are compiled once.
-        if [[ " ${UPGRADED_JOBS[*]} " == *" $commit "* ]]; then
-            .ci/build-commit "$commit" traitwire jobs >/dev/null || return
-        fi
-        program=$(.ci/build-commit "$commit" "$name") || return
-        programs+=${programs:+:}$program
-    done
-    echo "$programs"
-}
 
 # Installs Debian packages, if this is Debian and the user may.
 install_packages() {

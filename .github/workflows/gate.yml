@@ -48,12 +48,12 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with:
-          # `semver` and `upgrade` build earlier releases from their commits.
+          # `upgrade` builds earlier releases from their commits.
           fetch-depth: 0
           persist-credentials: false
       - name: Install the toolchain that rust-toolchain.toml pins
         run: rustup toolchain install --no-self-update
-      - run: .ci/run licences user semver upgrade
+      - run: .ci/run licences user upgrade
 
   # Long runs and random seeds, which find faults that no single change has caused.
   nightly:

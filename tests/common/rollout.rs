@@ -1,14 +1,12 @@
 //! Three processes of the example `seats`, each of which may run another release.
 
-use std::path::PathBuf;
-
 use serde_json::{Value, json};
 use traitwire::{CallOptions, RpcClient};
 use traitwire_raft::replicated::Consistency;
 use traitwire_raft::services::rsm::{Agreement, StatusReply};
 
 use super::exit;
-use super::machines::{Machines, PATIENCE, Program, binary};
+use super::machines::{Machines, PATIENCE, Program};
 use super::process::{new_command, traitwire};
 use super::wait::{soon, until};
 
@@ -44,11 +42,7 @@ pub(crate) struct Rollout {
 impl Rollout {
     /// All nodes run today's right release, and Ada has one seat.
     pub(crate) async fn new() -> Self {
-        Self::with_binary(binary("seats")).await
-    }
-
-    pub(crate) async fn with_binary(path: PathBuf) -> Self {
-        let mut machines = Machines::with_program(3, Program::ServiceAt(path)).await;
+        let mut machines = Machines::with_program(3, Program::Service("seats")).await;
         machines.start_all(&[RIGHT]).await;
         let leader = machines.leader().await;
         let rollout = Self { machines, ids: [leader, leader % 3 + 1, (leader + 1) % 3 + 1] };

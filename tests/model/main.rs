@@ -1,7 +1,6 @@
 //! A node for tests of bounds. The sizes of a command and of its reply, rows, events and timers vary independently.
 //!
-//! `cargo build --release --example model` builds it alone. It uses only what b6070811 offers, so a copy in that
-//! commit's `examples/` shows how that release behaves.
+//! `cargo build --release --example model` builds it alone.
 
 use std::time::Duration;
 

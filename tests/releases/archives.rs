@@ -11,9 +11,9 @@ use crate::common::process::{example, new_command};
 use crate::common::wait::promised;
 use crate::exports::{compare, compare_rows, read};
 use crate::recorded::includes;
-use crate::{output, releases_with, succeed, unpack};
+use crate::{lines, releases_with, succeed, unpack};
 
-/// An unpacked archive. It has two backups, and log files after each.
+/// An unpacked archive. `archive.tar.gz` has two backups, and log files after each.
 struct Archive {
     release: PathBuf,
     directory: TempDir,
@@ -84,11 +84,33 @@ async fn a_rerun_skips_a_line_that_a_release_has_printed() {
     }
 }
 
+/// The cluster has gone back to a copy of its disk. Both histories end at the same revision, with different jobs.
+#[tokio::test]
+async fn an_archive_keeps_both_histories_of_a_fork() {
+    for archive in unpack_all("forked-archive").await {
+        let report = lines(archive.command(&["backup", "verify"]).arg("--json")).await.remove(0);
+        let frozen = read(&archive.release.join("forked-archive-verify.json")).remove(0);
+        promised!(includes(&report, &frozen), "{}:\nwas {frozen}\nis  {report}", archive.release.display());
+
+        for (fork, last_task) in [("0", "lost"), ("1", "after the fork")] {
+            let frozen = read(&archive.release.join(format!("forked-archive-{fork}.export")));
+            let today = lines(archive.command(&["state", "export", "--backup"]).args(["--from-fork", fork])).await;
+            compare(&today, &frozen, &archive.release);
+            let machines = archive.restore(&["--from-fork", fork]).await;
+            assert_eq!(open_tasks(&machines).await, ["before the fork", last_task]);
+        }
+    }
+}
+
 async fn archives() -> Vec<Archive> {
+    unpack_all("archive").await
+}
+
+async fn unpack_all(name: &str) -> Vec<Archive> {
     let mut archives = Vec::new();
-    for release in releases_with("archive.tar.gz") {
+    for release in releases_with(&format!("{name}.tar.gz")) {
         let directory = tempfile::tempdir().unwrap();
-        unpack(&release, "archive", directory.path()).await;
+        unpack(&release, name, directory.path()).await;
         archives.push(Archive { release, directory });
     }
     archives
@@ -124,12 +146,4 @@ async fn open_tasks(machines: &Machines) -> Vec<String> {
     let mut list = new_command(example("jobs"));
     let rows = lines(list.args(["state", "list", "open", "--endpoints"]).arg(machines.url(1))).await;
     rows.iter().map(|row| row["value"]["task"].as_str().unwrap().to_owned()).collect()
-}
-
-/// Runs a command that must succeed, and returns the lines of JSON that it prints.
-async fn lines(command: &mut Command) -> Vec<Value> {
-    let output = output(command).await;
-    promised!(output.status.success(), "{:?}: {}", command.as_std(), String::from_utf8_lossy(&output.stderr));
-    let text = String::from_utf8(output.stdout).unwrap();
-    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }

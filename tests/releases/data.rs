@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
+use traitwire_raft::services::rsm::StatusReply;
 
 use crate::common::credentials::Credentials;
 use crate::common::machines::{Machines, PATIENCE, Program};
@@ -10,10 +11,13 @@ use crate::common::process::traitwire;
 use crate::common::wait::promised;
 use crate::recorded::{Contents, Kind, Recorded};
 use crate::services::repeat_calls;
-use crate::{program, releases, releases_with, succeed, unpack};
+use crate::{program, releases, releases_with, succeed, unpack, wait_for_versions};
 
 /// The frozen logs have more than this number of entries after their snapshots.
 const REPLAYED_ENTRIES_MIN: u64 = 40;
+
+/// The lowest version of `rsm` in which a node writes commands.
+const RSM_WRITTEN_MIN: u32 = 7;
 
 /// The name that `freeze.py` gives to the calls with the second token of `writer`.
 const ROTATED_WRITER: &str = "writer with the new token";
@@ -29,6 +33,26 @@ async fn the_folder_of_one_node_opens_whole() {
 async fn the_folders_of_three_nodes_open_whole() {
     for release in releases() {
         open_folders(&release, "three-nodes", 3).await;
+    }
+}
+
+#[tokio::test]
+async fn two_of_three_nodes_serve_if_the_third_never_returns() {
+    for release in releases() {
+        let mut machines = start_without_third_node(&release, &[]).await;
+        check_and_go_on(&mut machines, &Contents::read(&release, "three-nodes")).await;
+    }
+}
+
+/// Today's nodes write no older format, so they cannot wait for the third node, or for an operator.
+#[tokio::test]
+async fn two_of_three_nodes_raise_an_old_log_even_if_versions_are_held() {
+    for release in releases() {
+        let machines = start_without_third_node(&release, &["--hold-version"]).await;
+        for id in machines.ids_running() {
+            wait_for_versions(&machines, id, |service| service.name != "rsm" || service.version >= RSM_WRITTEN_MIN)
+                .await;
+        }
     }
 }
 
@@ -53,10 +77,7 @@ async fn commands_stay_paused_until_they_are_resumed() {
         client.try_get("kept", PATIENCE).await.unwrap();
         machines.problem(1, &["paused in the snapshot", "paused in the log"]).await;
         let contents = Contents::read(&release, "pauses");
-        for call in &contents.calls {
-            let (status, reply) = contents.send(call, async || machines.url(1)).await;
-            contents.compare(call, status, &reply);
-        }
+        contents.repeat(&machines.url(1)).await;
 
         for call in contents.calls.iter().filter(|call| call.status != 200) {
             succeed(program().args(["method", "resume", &call.method, "--endpoints"]).arg(machines.url(1))).await;
@@ -72,7 +93,7 @@ async fn a_backup_is_restored_whole() {
     for release in releases_with("backup") {
         let mut machines = Machines::with_program(1, Program::Store(traitwire())).await;
         succeed(program().arg("restore").arg(release.join("backup")).arg("--data").arg(machines.data(1))).await;
-        start(&mut machines, &[]).await;
+        start(&mut machines, &[1], &[]).await;
         check_and_go_on(&mut machines, &Contents::read(&release, "backup")).await;
     }
 }
@@ -137,7 +158,8 @@ async fn a_rotation_that_a_release_has_begun_is_finished() {
 async fn open_folders(release: &Path, name: &str, count: u64) {
     let mut machines = Machines::with_program(count, Program::Store(traitwire())).await;
     unpack(release, name, machines.data(1).parent().unwrap()).await;
-    start(&mut machines, &["--snapshot-log-bytes=0"]).await;
+    let ids = machines.ids();
+    start(&mut machines, &ids, &["--snapshot-log-bytes=0"]).await;
     for status in machines.settled().await {
         let has_replayed =
             status.snapshot_index > 0 && status.applied_index > status.snapshot_index + REPLAYED_ENTRIES_MIN;
@@ -146,26 +168,33 @@ async fn open_folders(release: &Path, name: &str, count: u64) {
     check_and_go_on(&mut machines, &Contents::read(release, name)).await;
 }
 
+async fn start_without_third_node(release: &Path, more: &[&str]) -> Machines {
+    let mut machines = Machines::with_program(3, Program::Store(traitwire())).await;
+    unpack(release, "three-nodes", machines.data(1).parent().unwrap()).await;
+    start(&mut machines, &[1, 2], more).await;
+    machines
+}
+
 /// Checks the contents now, after writes and a crash, and after a start from a snapshot of today's program.
 async fn check_and_go_on(machines: &mut Machines, contents: &Contents) {
-    let ids = machines.ids();
+    let ids = machines.ids_running();
     contents.check(machines).await;
     machines.write(&ids, "~first").await;
-    let written = machines.settled().await[0].applied_index;
+    let written = caught_up(machines).await[0].applied_index;
 
     machines.kill_all().await;
-    start(machines, &["--snapshot-log-bytes=1"]).await;
+    start(machines, &ids, &["--snapshot-log-bytes=1"]).await;
     contents.check(machines).await;
     for round in 0.. {
         machines.write(&ids, &format!("~round-{round}")).await;
-        if machines.settled().await.iter().all(|status| status.snapshot_index >= written) {
+        if caught_up(machines).await.iter().all(|status| status.snapshot_index >= written) {
             break;
         }
         assert!(round < 1_000, "the nodes take no snapshots");
     }
 
     machines.kill_all().await;
-    start(machines, &[]).await;
+    start(machines, &ids, &[]).await;
     contents.check(machines).await;
     machines.check(&ids).await;
     let client = machines.client(ids);
@@ -175,15 +204,28 @@ async fn check_and_go_on(machines: &mut Machines, contents: &Contents) {
     }
 }
 
-async fn start(machines: &mut Machines, more: &[&str]) {
+async fn start(machines: &mut Machines, ids: &[u64], more: &[&str]) {
     if machines.ids() == [1] {
         machines.start(1, more).await;
     } else {
-        machines.start_all(more).await;
+        machines.start_together(ids, |_| more.iter().map(Into::into).collect()).await;
     }
     // A node that replays its log looks settled, but answers no read before it has finished.
-    let read = machines.client(machines.ids()).try_get("filler", PATIENCE).await;
+    let read = machines.client(ids.iter().copied()).try_get("filler", PATIENCE).await;
     promised!(read.is_ok(), "the nodes do not serve their keys: {read:?}");
+}
+
+/// Waits until the running nodes have applied the leader's log. If all members run, none has a problem either.
+async fn caught_up(machines: &Machines) -> Vec<StatusReply> {
+    if machines.ids_running() == machines.ids() {
+        return machines.settled().await;
+    }
+    let last = machines.status_of(machines.leader().await).await.last_log_index;
+    let mut statuses = Vec::new();
+    for id in machines.ids_running() {
+        statuses.push(machines.status_when(id, "past the log", |status| status.applied_index >= last).await);
+    }
+    statuses
 }
 
 impl Contents {
@@ -216,8 +258,8 @@ impl Contents {
             status: 200,
             reply: json!({ "entries": keys.iter().map(|key| json!({ "key": key })).collect::<Vec<_>>() }),
         };
-        machines.settled().await;
-        for id in machines.ids() {
+        caught_up(machines).await;
+        for id in machines.ids_running() {
             for call in reads.iter().copied().chain([&no_other_keys]) {
                 let (status, reply) = self.send(call, async || machines.url(id)).await;
                 self.compare(call, status, &reply);

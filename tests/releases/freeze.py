@@ -131,6 +131,8 @@ def record(path: Path, url: str, calls: list[Call], tokens: dict[str, str | None
 def record_reply(path: Path, call: Call, reply: Any, kind: str, status: int = 200) -> None:
     """Appends a call that was already made. For `kind`, see `Kind` in `recorded.rs`."""
     line = {"kind": kind, "method": call[0], "arguments": call[1], "status": status, "reply": reply}
+    for key in call[2:]:
+        line["key"] = key
     with path.open("a", encoding="utf-8") as file:
         print(json.dumps(line, ensure_ascii=False), file=file)
 
@@ -138,6 +140,12 @@ def record_reply(path: Path, call: Call, reply: Any, kind: str, status: int = 20
 def build(commit: str, *names: str) -> list[Path]:
     paths = subprocess.check_output([ROOT / ".ci/build-commit", commit, *names], text=True)
     return [Path(path) for path in paths.splitlines()]
+
+
+def install(commit: str, name: str, work: Path) -> Path:
+    """Copies a binary of a commit to a file with its plain name, which is also the name of its cluster."""
+    (work / "bin").mkdir(exist_ok=True)
+    return Path(shutil.copy(build(commit, name)[0], work / "bin" / name))
 
 
 def examples_of(commit: str) -> list[str]:
@@ -183,13 +191,18 @@ class Release:
 
     @property
     def has_limits(self) -> bool:
-        """Whether this is 011d50b8 or later, with limits in the log, chunks, exports and a Python client."""
+        """Whether this is 011d50b8 or later, with limits in the log, chunks and exports."""
         return "rsm.drop_keys" in self.methods
 
     @property
     def has_archives(self) -> bool:
         """Whether this is ff563c3d or later, with archives, pauses, viewers and guarded rollouts."""
         return "backup.log" in self.methods
+
+    @property
+    def has_nonces(self) -> bool:
+        """Whether this is 1c811672 or later, with nonces, binaries in force, and archives that follow a fork."""
+        return "--from-fork" in self.run("restore", "--help")
 
     def rebuilt(self) -> "Release":
         """The same release as another binary. Nodes tell binaries apart by a checksum, so one more byte is enough."""
@@ -201,9 +214,7 @@ class Release:
         return Release(program, self.work, self.out)
 
     def example(self, name: str) -> "Release":
-        # The name of the file is the name of the cluster.
-        program = shutil.copy(build(self.out.name, name)[0], self.work / f"bin/{name}")
-        return Release(Path(program), self.work, self.out)
+        return Release(install(self.out.name, name, self.work), self.work, self.out)
 
     def run(self, *arguments: str) -> str:
         return subprocess.check_output([self.program, *arguments], cwd=self.work, env=ENVIRONMENT, text=True)
@@ -766,7 +777,9 @@ def freeze_rollout(release: Release, name: str, replaced: int) -> None:
             wait_for_comparison(release, name, urls)
         leader(urls)
 
-    assert all(b'"seniors":[' in release.log(name, node) for node in processes), "no check names the old nodes"
+    word = b'"in_force":' if release.has_nonces else b'"seniors":['
+    files = [path.read_bytes() for path in (release.work / name / "1").iterdir()]
+    assert any(word in file for file in files), "no file says which binary decides"
     binaries = [binary_in_marker(release, name, node) for node in processes]
     assert binaries.count(binaries[0]) == replaced, f"the nodes have recorded the binaries {binaries}"
     release.pack(name)
@@ -856,6 +869,36 @@ def freeze_archive(jobs: Release) -> None:
     jobs.export(archive, jobs.out / "archive.export")
 
 
+def freeze_fork(jobs: Release) -> None:
+    """Writes an archive of `jobs` whose cluster has gone back to a copy of its disk, and so has two histories."""
+    archive = jobs.work / "forked-archive"
+    archive.mkdir()
+    data = jobs.work / "forked/1"
+
+    def add_and_archive(task: str, history: Path) -> None:
+        with jobs.nodes("forked", 1) as urls:
+            url = leader(urls)
+            with jobs.archiver("--endpoints", url, f"--out={archive.name}", "--keep=7d"):
+                until("a backup", lambda: any(history.glob("*.backup")))
+                ask(url, "jobs.add", task=task)
+                end = ask(url, "rsm.status")["last_log_index"]
+                until("a comparison", lambda: compared_index(url) > end)
+
+    add_and_archive("before the fork", archive)
+    copy = shutil.copytree(data, jobs.work / "earlier-disk")
+    add_and_archive("lost", archive)
+    shutil.rmtree(data)
+    shutil.copytree(copy, data)
+    add_and_archive("after the fork", archive / "fork-1")
+    assert (archive / "archive.json").exists()
+    jobs.pack(archive.name)
+
+    (jobs.out / "forked-archive-verify.json").write_text(jobs.run("backup", "verify", archive.name, "--json"))
+    for fork in [0, 1]:
+        export = jobs.run("state", "export", f"--backup={archive.name}", f"--from-fork={fork}")
+        (jobs.out / f"forked-archive-{fork}.export").write_text(export, encoding="utf-8")
+
+
 def freeze_kubernetes(release: Release) -> None:
     settings = release.out / "kubernetes.json"
     settings.write_text("{}")
@@ -868,13 +911,6 @@ def freeze_exports(store: Release, jobs: Release) -> None:
     store.export(store.out / "backup", store.out / "store.export")
     for name in ["jobs", "tables"]:
         jobs.export(jobs.out / f"{name}.backup", jobs.out / f"{name}.export")
-
-
-def freeze_python_clients(store: Release, jobs: Release) -> None:
-    (store.work / "python").mkdir()
-    store.run("schema", "export", "--python", "python/store.py")
-    jobs.run("schema", "export", "--python", "python/jobs.py")
-    store.pack("python")
 
 
 def freeze_seats(seats: Release) -> None:
@@ -909,7 +945,6 @@ def freeze_data(release: Release) -> None:
         freeze_tokens(release)
     release.pack_contract("contract")
     if release.has_versions:
-        (release.work / "bin").mkdir()
         freeze_jobs(release.example("jobs"))
         freeze_seats(release.example("seats"))
     if release.has_keys:
@@ -921,39 +956,30 @@ def freeze_data(release: Release) -> None:
         freeze_limits_in_log(release)
         freeze_exports(release, jobs)
         freeze_kubernetes(release)
-        freeze_python_clients(release, jobs)
     if release.has_archives:
         freeze_rollout(release, "rollout-begun", 1)
         freeze_rollout(release, "rollout-finished", 3)
         freeze_pauses(release)
         freeze_archive(release.example("jobs"))
+    if release.has_nonces:
+        freeze_fork(release.example("jobs"))
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("commit", help="the beginning of its hash, which becomes the name of the directory")
     parser.add_argument("--program", type=Path, help="the program of the commit; by default it is built")
-    only = parser.add_mutually_exclusive_group()
-    only.add_argument("--surface-only", action="store_true", help="keep the data, and take the surface again")
-    only.add_argument("--data-only", action="store_true", help="write the data, and leave the surface for later")
     options = parser.parse_args()
     name = options.commit
     if not subprocess.check_output(["git", "rev-parse", f"{name}^{{commit}}"], cwd=ROOT, text=True).startswith(name):
         parser.error(f"name the commit by its hash, not as {name}")
     out = HERE / "fixtures" / name
-    if out.exists() and not options.surface_only:
+    if out.exists():
         parser.error(f"{out} exists: remove it to freeze {name} again")
-    examples = [] if options.surface_only else examples_of(name)
-    program = options.program or build(name, "traitwire", *examples)[0]
-    if not options.surface_only:
-        out.mkdir(parents=True)
-        with tempfile.TemporaryDirectory() as work:
-            freeze_data(Release(program.resolve(), Path(work), out))
-    if options.data_only:
-        return
-    variables = {"TRAITWIRE_BIN": str(program.resolve()), "TRAITWIRE_FREEZE": str(out / "surface.txt")}
-    test = ["cargo", "test", "--test", "releases", "surface::nothing"]
-    subprocess.run(test, cwd=ROOT, env=ENVIRONMENT | variables, check=True)
+    program = options.program or build(name, "traitwire", *examples_of(name))[0]
+    out.mkdir(parents=True)
+    with tempfile.TemporaryDirectory() as work:
+        freeze_data(Release(program.resolve(), Path(work), out))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-//! What releases have promised: programs written against them keep working, and what they stored keeps opening.
+//! What the releases have stored keeps opening, and a cluster of the last release is upgraded node by node.
 //!
 //! `README.md` in this directory says what is frozen, and how to freeze a release.
 #![allow(clippy::unwrap_used)]
@@ -7,39 +7,38 @@
 mod common;
 
 mod archives;
+mod contracts;
 mod data;
 mod exports;
 #[path = "../common/jobs.rs"]
 mod jobs;
-// The crate of the other frozen programs lacks the features that these need.
-#[path = "../user/tests/011d50b8/features/mod.rs"]
-mod programs_of_011d50b8;
-#[path = "../user/tests/b6070811/features/mod.rs"]
-mod programs_of_b6070811;
-#[path = "../user/tests/d3403db9/features/mod.rs"]
-mod programs_of_d3403db9;
-#[path = "../user/tests/ff563c3d/features/mod.rs"]
-mod programs_of_ff563c3d;
 mod recorded;
 mod rolling;
 mod services;
 mod settings;
-mod surface;
+mod stored;
 
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
+use serde_json::Value;
 use tokio::process::Command;
+use traitwire::RpcClient;
+use traitwire_raft::services::rsm::{Rsm as _, RsmStub, VersionInfo};
 
+use crate::common::machines::Machines;
 use crate::common::process::{new_command, traitwire};
-use crate::common::wait::{PATIENCE, promised, within};
+use crate::common::wait::{PATIENCE, promised, until, within};
+
+fn fixtures() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/fixtures")
+}
 
 /// The directories of all frozen releases.
 fn releases() -> Vec<PathBuf> {
-    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/fixtures");
-    let mut releases: Vec<_> = std::fs::read_dir(fixtures).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let mut releases: Vec<_> = std::fs::read_dir(fixtures()).unwrap().map(|entry| entry.unwrap().path()).collect();
     releases.sort();
-    assert!(releases.len() >= 6, "releases are missing: {releases:?}");
+    assert!(releases.len() >= 7, "releases are missing: {releases:?}");
     releases
 }
 
@@ -71,4 +70,21 @@ async fn succeed(command: &mut Command) {
     let output = output(command).await;
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     promised!(output.status.success(), "{:?} has failed:\n{text}", command.as_std());
+}
+
+/// Waits until `is_expected` accepts each version that a node reports.
+async fn wait_for_versions(machines: &Machines, id: u64, is_expected: impl Fn(&VersionInfo) -> bool) {
+    let rsm = RsmStub::new(RpcClient::new(machines.url(id), 0));
+    until(PATIENCE, format!("the versions of node {id} to rise"), async || {
+        rsm.versions().await.ok().filter(|reply| reply.versions.iter().all(&is_expected))
+    })
+    .await;
+}
+
+/// Runs a command that must succeed, and returns the lines of JSON that it prints.
+async fn lines(command: &mut Command) -> Vec<Value> {
+    let output = output(command).await;
+    promised!(output.status.success(), "{:?}: {}", command.as_std(), String::from_utf8_lossy(&output.stderr));
+    let text = String::from_utf8(output.stdout).unwrap();
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }

@@ -53,6 +53,14 @@ impl Contents {
         Self { path, calls, http: http_client() }
     }
 
+    /// Makes all calls in their order, and compares their replies.
+    pub(crate) async fn repeat(&self, url: &str) {
+        for call in &self.calls {
+            let (status, reply) = self.send(call, async || url.to_owned()).await;
+            self.compare(call, status, &reply);
+        }
+    }
+
     /// Sends a call until a node is available. The node answers a read from its own state.
     pub(crate) async fn send(&self, call: &Recorded, url: impl AsyncFn() -> String) -> (u16, Value) {
         until(PATIENCE, format!("an answer to {} {}", call.method, call.arguments), async || {

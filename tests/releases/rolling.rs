@@ -1,29 +1,29 @@
-//! A cluster under load goes from the program of a release to today's, node by node.
+//! A cluster under load goes from the binary of the last release to today's, node by node, and back.
+//!
+//! The modules take over from earlier releases that have got stuck. Those are upgraded with all nodes stopped.
 
 mod full_disks;
-mod in_force;
-mod keys;
 mod overloaded;
 mod split;
-mod unreadable;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::task::JoinSet;
+use serde_json::{Value, json};
+use tokio::task::{JoinHandle, JoinSet};
 use traitwire::{CallOptions, Code, KvClient, RpcClient};
 use traitwire_checker::Outcome;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::services::kv::Fence;
-use traitwire_raft::rsm::MACHINERY;
-use traitwire_raft::services::rsm::{Agreement, Rsm, RsmStub, StatusReply, VersionInfo};
+use traitwire_raft::services::rsm::{Agreement, StatusReply};
 
 use crate::common::history::{RecordedClient, Recorder};
 use crate::common::machines::{Machines, PATIENCE, Program};
-use crate::common::process::{example, traitwire};
+use crate::common::process::{example, new_command, traitwire};
 use crate::common::wait::{promised, until, within};
+use crate::wait_for_versions;
 
 const WORKERS: u64 = 32;
 const KEYS: u64 = 16;
@@ -38,181 +38,172 @@ const QUEUE_OPTIONS: [&str; 2] = ["--snapshot-log-bytes=200000", "--snapshot-rat
 const STAGE_ENTRIES: u64 = 2_000;
 const STAGE_TIME_MAX: Duration = Duration::from_secs(300);
 
-/// The version of `rsm` that brought idempotency keys.
-const KEYS_VERSION: u32 = 4;
+/// How long the binary of a release may take to build, if the cache lacks it.
+const BUILD_TIME_MAX: Duration = Duration::from_secs(1_800);
+
+const HOLD: &str = "--hold-version";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the programs of the releases"]
-async fn a_cluster_under_load_is_upgraded_node_by_node() {
-    for old in binaries("TRAITWIRE_RELEASE", "traitwire") {
-        println!("upgrading from {}", old.display());
-        upgrade_cluster(&old).await;
-    }
+#[ignore = "builds the binaries of a release"]
+async fn a_store_under_load_is_upgraded_node_by_node() {
+    let old = released(last_release(), "traitwire").await;
+    let new = traitwire();
+    let mut machines = start(&old, &OPTIONS).await;
+    let load = Load::begin(&machines).await;
+    stage(&mut machines, "old nodes", &[1, 2, 3]).await;
+
+    replace(&mut machines, 1, &new, &OPTIONS).await;
+    stage(&mut machines, "an old leader and a new follower", &[2, 3]).await;
+    load.repeat_grant(&machines, 1).await;
+
+    replace(&mut machines, 2, &new, &OPTIONS).await;
+    // The old binary returns to a directory of the new one, and catches up with what only new nodes have written.
+    replace(&mut machines, 1, &old, &OPTIONS).await;
+    replace(&mut machines, 3, &new, &OPTIONS).await;
+    stage(&mut machines, "a new leader and an old follower", &[2, 3]).await;
+    load.repeat_grant(&machines, 2).await;
+
+    replace(&mut machines, 1, &new, &OPTIONS).await;
+    stage(&mut machines, "new nodes", &[1, 2, 3]).await;
+    wait_for_newest_versions(&machines, 1).await;
+    agree(&machines).await;
+    load.check(&mut machines).await;
 }
 
-/// The queue of d3403db9 has maps, which become tables. Later ones have tables already.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the programs of the releases"]
-async fn a_queue_under_load_is_upgraded_node_by_node() {
-    for old in binaries("TRAITWIRE_RELEASE_JOBS", "jobs") {
-        println!("upgrading from {}", old.display());
-        upgrade_queue(&old).await;
-    }
-}
+#[ignore = "builds the binaries of a release"]
+async fn a_store_under_load_is_rolled_back_while_its_versions_are_held() {
+    let old = released(last_release(), "traitwire").await;
+    let mut machines = start(&old, &OPTIONS).await;
+    let load = Load::begin(&machines).await;
 
-fn binaries(variable: &str, name: &str) -> Vec<PathBuf> {
-    let Some(paths) = std::env::var_os(variable) else {
-        panic!("set {variable} to paths that `.ci/build-commit COMMIT {name}` prints, separated by `:`");
-    };
-    std::env::split_paths(&paths).collect()
-}
-
-async fn upgrade_queue(old: &Path) {
-    let new = &*example("jobs");
-    let mut machines = Machines::with_program(3, Program::Store(old.to_owned())).await;
-    machines.start_all(&QUEUE_OPTIONS).await;
-    machines.settled().await;
-    let old_versions = versions(&machines, 1).await.expect("every release of `jobs` has versions");
-    let load = crate::jobs::Load::begin(&machines);
-    let replace = async |machines: &mut Machines, id: u64, program: &Path| {
-        load.advance(200).await;
-        upgrade_with(machines, id, program, &QUEUE_OPTIONS).await;
-        crate::jobs::agree(machines).await;
-    };
-    // The old program returns once, and reads what the new one has saved.
-    for (id, program) in [(1, new), (2, new), (1, old), (3, new), (1, new)] {
-        replace(&mut machines, id, program).await;
-    }
+    let held = [&OPTIONS[..], &[HOLD]].concat();
     for id in machines.ids() {
-        crate::jobs::tables(&machines, id).await;
-        machines.crash_and_restart(id).await;
+        replace(&mut machines, id, &traitwire(), &held).await;
     }
-    // Without a higher version, the old program must also read the table files that the new one has written.
-    let may_return = newest(&old_versions) == newest(&newest_versions(&machines).await);
-    if may_return {
+    stage(&mut machines, "new nodes", &[1, 2, 3]).await;
+    agree(&machines).await;
+
+    replace(&mut machines, 1, &old, &OPTIONS).await;
+    stage(&mut machines, "a new leader and an old follower", &[2, 3]).await;
+    replace(&mut machines, 2, &old, &OPTIONS).await;
+    stage(&mut machines, "an old leader and a new follower", &[1, 2]).await;
+    replace(&mut machines, 3, &old, &OPTIONS).await;
+    stage(&mut machines, "old nodes", &[1, 2, 3]).await;
+    agree(&machines).await;
+    load.check(&mut machines).await;
+}
+
+/// The queue has tables, timers and events, so each binary also reads the rows that the other has written.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "builds the binaries of a release"]
+async fn a_queue_under_load_is_rolled_back_and_upgraded_again() {
+    let old = released(last_release(), "jobs").await;
+    let new = example("jobs");
+    let mut machines = start(&old, &QUEUE_OPTIONS).await;
+    let load = crate::jobs::Load::begin(&machines);
+
+    let held = [&QUEUE_OPTIONS[..], &[HOLD]].concat();
+    for (binary, options) in [(&new, &held[..]), (&old, &QUEUE_OPTIONS), (&new, &QUEUE_OPTIONS)] {
         for id in machines.ids() {
-            replace(&mut machines, id, old).await;
+            load.advance(200).await;
+            replace(&mut machines, id, binary, options).await;
+            crate::jobs::agree(&machines).await;
+        }
+        for id in machines.ids() {
+            crate::jobs::tables(&machines, id).await;
+            machines.crash_and_restart(id).await;
         }
     }
+    wait_for_newest_versions(&machines, 1).await;
     load.check(&machines).await;
-    if !may_return {
-        is_refused(&mut machines, old, Some(&old_versions)).await;
+}
+
+/// Callers of the store, and what they were told.
+struct Load {
+    recorder: Arc<Recorder>,
+    stop: Arc<AtomicBool>,
+    workers: JoinSet<()>,
+    failing: JoinHandle<usize>,
+    keyed: JoinHandle<usize>,
+    /// The reply of the old nodes to a grant with an idempotency key.
+    lease: Value,
+}
+
+impl Load {
+    async fn begin(machines: &Machines) -> Self {
+        let lease = grant_once(machines, 1).await;
+        let recorder = Recorder::new();
+        let stop = Arc::new(AtomicBool::new(false));
+        let client = machines.client(machines.ids());
+        let mut workers = JoinSet::new();
+        for worker in 0..WORKERS {
+            workers.spawn(put_and_get(recorder.client(worker, client.clone()), worker, stop.clone()));
+        }
+        let failing = tokio::spawn(run_failing_commands(client, stop.clone()));
+        let keyed = tokio::spawn(put_with_keys(machines.urls(), stop.clone()));
+        Self { recorder, stop, workers, failing, keyed, lease }
+    }
+
+    async fn repeat_grant(&self, machines: &Machines, id: u64) {
+        promised!(grant_once(machines, id).await == self.lease, "node {id} has forgotten an idempotency key");
+    }
+
+    /// Ends the load, and crashes all nodes. They must come back with all that was acknowledged.
+    async fn check(self, machines: &mut Machines) {
+        self.stop.store(true, Ordering::Relaxed);
+        self.workers.join_all().await;
+        assert!(self.failing.await.unwrap() > 0, "no command has failed with an error");
+        assert!(self.keyed.await.unwrap() > 20, "hardly any put had a key");
+        machines.settled().await;
+        machines.kill_all().await;
+        machines.start_all(&OPTIONS).await;
+
+        let reader = self.recorder.client(WORKERS, machines.client(machines.ids()));
+        for key in 0..KEYS {
+            reader.get(&format!("key-{key}")).await.unwrap();
+        }
+        machines.check(&machines.ids()).await;
+        machines.settled().await;
+        promised!(grant_once(machines, 2).await == self.lease, "the nodes have forgotten an idempotency key");
+        self.recorder.check();
+
+        let history = self.recorder.history();
+        let completions = history.operations().iter().filter_map(|operation| operation.completion.as_ref());
+        let outcomes: Vec<_> = completions.map(|(_, outcome)| outcome).collect();
+        assert!(outcomes.iter().any(|outcome| matches!(outcome, Outcome::Ok)), "no put has succeeded");
+        assert!(outcomes.iter().any(|outcome| matches!(outcome, Outcome::Version)), "no put has met a conflict");
     }
 }
 
-async fn upgrade_cluster(old: &Path) {
-    let mut machines = Machines::with_program(3, Program::Store(old.to_owned())).await;
-    machines.start_all(&OPTIONS).await;
-    machines.settled().await;
-    let old_versions = versions(&machines, 1).await;
-
-    let recorder = Recorder::new();
-    let stop = Arc::new(AtomicBool::new(false));
-    let client = machines.client(machines.ids());
-    let mut workers = JoinSet::new();
-    for worker in 0..WORKERS {
-        workers.spawn(put_and_get(recorder.client(worker, client.clone()), worker, stop.clone()));
-    }
-    let failing = tokio::spawn(run_failing_commands(client.clone(), stop.clone()));
-    let has_keys = old_versions.as_deref().is_some_and(knows_keys);
-    let keyed = has_keys.then(|| tokio::spawn(put_with_keys(machines.urls(), stop.clone())));
-
-    stage(&mut machines, "old nodes", &[1, 2, 3]).await;
-    let old_lease = if has_keys { Some(grant_once(&machines, 1).await.unwrap()) } else { None };
-    upgrade(&mut machines, 1, &traitwire()).await;
-    stage(&mut machines, "an old leader and a new follower", &[2, 3]).await;
-    check_key(&machines, 1, old_lease.as_ref()).await;
-    upgrade(&mut machines, 2, &traitwire()).await;
-    // The old program returns to a folder of the new one, and catches up with what only new nodes have written.
-    upgrade(&mut machines, 1, old).await;
-    upgrade(&mut machines, 3, &traitwire()).await;
-    stage(&mut machines, "a new leader and an old follower", &[2, 3]).await;
-    check_key(&machines, 2, old_lease.as_ref()).await;
-    check_key(&machines, 3, old_lease.as_ref()).await;
-    upgrade(&mut machines, 1, &traitwire()).await;
-    stage(&mut machines, "new nodes", &[1, 2, 3]).await;
-    let new_versions = newest_versions(&machines).await;
-    agree(&machines).await;
-    let lease = grant_once(&machines, 1).await.unwrap();
-    assert!(old_lease.is_none_or(|old_lease| old_lease == lease), "the new nodes have forgotten a key");
-    // No version has risen, so the formats are the same, and the old program may still return.
-    let may_return = old_versions.as_ref().is_some_and(|old| newest(old) == newest(&new_versions));
-    if may_return {
-        upgrade(&mut machines, 1, old).await;
-        stage(&mut machines, "an old node that has returned", &[1, 2, 3]).await;
-        agree(&machines).await;
-    }
-
-    stop.store(true, Ordering::Relaxed);
-    let longest = workers.join_all().await.into_iter().max();
-    println!("the longest round of a get and two puts took {longest:?}");
-    assert!(failing.await.unwrap() > 0, "no command has failed with an error");
-    if let Some(keyed) = keyed {
-        assert!(keyed.await.unwrap() > 20, "hardly any put had a key");
-    }
-    machines.settled().await;
-    machines.kill_all().await;
-    // These are old nodes on the directories of new ones if the old program has returned.
-    machines.start_all(&OPTIONS).await;
-    let reader = recorder.client(WORKERS, client);
-    for key in 0..KEYS {
-        reader.get(&format!("key-{key}")).await.unwrap();
-    }
-    machines.check(&machines.ids()).await;
-    machines.settled().await;
-    assert_eq!(grant_once(&machines, 2).await, Ok(lease));
-    recorder.check();
-
-    if !may_return {
-        is_refused(&mut machines, old, old_versions.as_deref()).await;
-    }
-
-    let history = recorder.history();
-    let outcomes = || history.operations().iter().filter_map(|it| it.completion.as_ref()).map(|(_, outcome)| outcome);
-    assert!(outcomes().any(|it| matches!(it, Outcome::Ok)) && outcomes().any(|it| matches!(it, Outcome::Version)));
+/// The commit that the gate knows as the last release.
+fn last_release() -> &'static str {
+    include_str!("../../.ci/tools.sh").lines().find_map(|line| line.strip_prefix("LAST_RELEASE=")).unwrap()
 }
 
-async fn grant_once(machines: &Machines, id: u64) -> traitwire::RpcResult<serde_json::Value> {
+/// The path of a binary of a release: `traitwire`, or an example.
+async fn released(commit: &str, name: &str) -> PathBuf {
+    let mut build = new_command(Path::new(env!("CARGO_MANIFEST_DIR")).join(".ci/build-commit"));
+    build.args([commit, name]).kill_on_drop(true);
+    let output = within(BUILD_TIME_MAX, format!("`{name}` of {commit}"), build.output()).await.unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    PathBuf::from(String::from_utf8(output.stdout).unwrap().trim_end())
+}
+
+async fn start(binary: &Path, options: &[&str]) -> Machines {
+    let mut machines = Machines::with_program(3, Program::Store(binary.to_owned())).await;
+    machines.start_all(options).await;
+    machines.settled().await;
+    machines
+}
+
+async fn grant_once(machines: &Machines, id: u64) -> Value {
     let node = RpcClient::new(machines.url(id), 0).with(CallOptions::new().timeout(PATIENCE).idempotency_key("once"));
-    node.try_call("lease.grant", &serde_json::json!({ "ttl_ms": 600_000 })).await
+    node.try_call("lease.grant", &json!({ "ttl_ms": 600_000 })).await.unwrap()
 }
 
-/// A new node among old ones replays the lease that they have granted with a key. If they have no keys, it refuses it.
-async fn check_key(machines: &Machines, id: u64, old_lease: Option<&serde_json::Value>) {
-    let granted = grant_once(machines, id).await;
-    if let Some(old_lease) = old_lease {
-        assert_eq!(granted.as_ref(), Ok(old_lease));
-        return;
-    }
-    let refused = granted.unwrap_err();
-    assert_eq!((refused.code(), refused.executed()), (Code::FailedPrecondition, traitwire::Executed::No), "{refused}");
-}
-
-/// `None` for e36efbb, which has no versions.
-async fn versions(machines: &Machines, id: u64) -> Option<Vec<VersionInfo>> {
-    let stub = RsmStub::new(RpcClient::new(machines.url(id), 0).with(CallOptions::new().timeout(PATIENCE)));
-    match stub.versions().await {
-        Ok(reply) => Some(reply.versions),
-        Err(error) if error.code() == Code::Unimplemented => None,
-        Err(error) => panic!("node {id} does not report its versions: {error}"),
-    }
-}
-
-/// Waits until node 1 runs the newest version that it has of each service.
-async fn newest_versions(machines: &Machines) -> Vec<VersionInfo> {
-    until(PATIENCE, "the newest versions", async || {
-        versions(machines, 1).await.filter(|all| all.iter().all(|it| it.version == it.newest))
-    })
-    .await
-}
-
-fn knows_keys(versions: &[VersionInfo]) -> bool {
-    versions.iter().any(|service| service.name == MACHINERY && service.newest >= KEYS_VERSION)
-}
-
-/// The newest version that a program has of each service.
-fn newest(versions: &[VersionInfo]) -> Vec<(&str, u32)> {
-    versions.iter().map(|it| (it.name.as_str(), it.newest)).collect()
+async fn wait_for_newest_versions(machines: &Machines, id: u64) {
+    wait_for_versions(machines, id, |service| service.version == service.newest).await;
 }
 
 /// Waits for the next comparison of each node, which must find no difference.
@@ -225,29 +216,8 @@ async fn agree(machines: &Machines) {
     }
 }
 
-/// A version has risen, so the old program must not go on with a directory that it only half understands.
-async fn is_refused(machines: &mut Machines, old: &Path, old_versions: Option<&[VersionInfo]>) {
-    machines.kill(1).await;
-    machines.program = Program::Store(old.to_owned());
-    // A program with versions checks them before it listens. One without fails when it reads the data.
-    let (code, log, reasons) = if old_versions.is_some() {
-        let (code, log) = machines.fails_to_start(1, &[]).await;
-        (Some(code), log, &["version", "format"][..])
-    } else {
-        machines.start_together(&[1], |_| Vec::new()).await;
-        let (code, log) = machines.exited(1).await;
-        (code, log, &["format 2"][..])
-    };
-    let names_reason = reasons.iter().any(|reason| log.contains(reason));
-    promised!(code == Some(1) && names_reason, "the old program has ended with {code:?}:\n{log}");
-}
-
-/// Stops a node, and starts a program on its folder once the others have taken a snapshot without it.
-async fn upgrade(machines: &mut Machines, id: u64, program: &Path) {
-    upgrade_with(machines, id, program, &OPTIONS).await;
-}
-
-async fn upgrade_with(machines: &mut Machines, id: u64, program: &Path, options: &[&str]) {
+/// Stops a node, and starts a binary on its directory once the others have taken a snapshot without it.
+async fn replace(machines: &mut Machines, id: u64, binary: &Path, options: &[&str]) {
     stop_node(machines, id).await;
     let leader = machines.leader().await;
     let missed = machines.status_when(leader, "running", |_| true).await.last_log_index;
@@ -257,7 +227,7 @@ async fn upgrade_with(machines: &mut Machines, id: u64, program: &Path, options:
         }
     };
     within(STAGE_TIME_MAX, format!("a snapshot while node {id} is down"), has_snapshot).await;
-    machines.program = Program::Store(program.to_owned());
+    machines.program = Program::Store(binary.to_owned());
     machines.start_together(&[id], |_| options.iter().map(Into::into).collect()).await;
 }
 
@@ -309,21 +279,16 @@ async fn apply_in_term(machines: &mut Machines, first: &StatusReply) -> bool {
     }
 }
 
-/// Competes with other workers for a key. Each second put names a version that is out of date. Returns the longest
-/// round.
-async fn put_and_get(client: Arc<RecordedClient>, worker: u64, stop: Arc<AtomicBool>) -> Duration {
-    let mut longest = Duration::ZERO;
+/// Competes with other workers for a key. Each second put names a version that is out of date.
+async fn put_and_get(client: Arc<RecordedClient>, worker: u64, stop: Arc<AtomicBool>) {
     let key = format!("key-{}", worker % KEYS);
     for round in (0_u64..).take_while(|_| !stop.load(Ordering::Relaxed)) {
-        let began = std::time::Instant::now();
         let version = client.get(&key).await.map_or(0, |(_, version)| version);
         for copy in 0..2 {
             // The history records the outcome, whatever it is.
             let _ = client.put(&key, &format!("{worker} {round} {copy}"), version).await;
         }
-        longest = longest.max(began.elapsed());
     }
-    longest
 }
 
 /// Creates entries with idempotency keys at each node in turn, and repeats earlier calls. A put that ran twice would
@@ -335,8 +300,8 @@ async fn put_with_keys(urls: Vec<String>, stop: Arc<AtomicBool>) -> usize {
     while !stop.load(Ordering::Relaxed) {
         for number in [count, count / 2, count] {
             let key = format!("keyed-{number}");
-            let put = serde_json::json!({ "key": key, "value": "", "version": 0 });
-            let reply: serde_json::Value = until(STAGE_TIME_MAX, "a put with a key", || {
+            let put = json!({ "key": key, "value": "", "version": 0 });
+            let reply: Value = until(STAGE_TIME_MAX, "a put with a key", || {
                 let options = CallOptions::new().timeout(Duration::from_secs(1)).idempotency_key(&key);
                 let node = turns.next().unwrap().with(options);
                 let put = &put;

@@ -4,9 +4,8 @@ use std::path::Path;
 
 use crate::common::machines::{Machines, PATIENCE, Program};
 use crate::common::process::{example, new_command};
-use crate::common::wait::{promised, until};
+use crate::common::wait::until;
 use crate::recorded::Contents;
-use crate::surface::breaking_changes;
 use crate::{releases_with, succeed, unpack};
 
 #[tokio::test]
@@ -67,14 +66,6 @@ async fn a_directory_keeps_its_versions_and_void_commands() {
     }
 }
 
-#[tokio::test]
-async fn a_lock_with_timers_and_events_still_holds() {
-    for release in releases_with("jobs-contract.tar.gz") {
-        let changes = breaking_changes(new_command(example("jobs")), &release, "jobs-contract").await;
-        promised!(changes.is_empty(), "the lock of `jobs` in {} is broken: {changes:?}", release.display());
-    }
-}
-
 /// Waits until a node of `jobs` that takes checkpoints early has one of its whole log.
 pub(crate) async fn take_checkpoint(machines: &Machines) {
     let last = machines.status_when(1, "the leader", |status| status.leader == Some(1)).await.last_log_index;
@@ -99,10 +90,6 @@ pub(crate) async fn repeat_calls(machines: &Machines, release: &Path, name: &str
     // The reads are stale ones, so the node must have replayed its log.
     let last = machines.status_when(1, "the leader", |status| status.leader == Some(1)).await.last_log_index;
     machines.status_when(1, "past its log", |status| status.applied_index >= last).await;
-    let contents = Contents::read(release, name);
-    for call in &contents.calls {
-        let (status, reply) = contents.send(call, async || machines.url(1)).await;
-        contents.compare(call, status, &reply);
-    }
+    Contents::read(release, name).repeat(&machines.url(1)).await;
     machines.settled().await;
 }

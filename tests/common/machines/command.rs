@@ -28,8 +28,6 @@ pub(crate) enum Program {
     /// The example of a replicated service with this name. It takes its data directory, its id, and the URLs of all
     /// nodes, without any options.
     Service(&'static str),
-    /// The same with the binary at this path.
-    ServiceAt(PathBuf),
 }
 
 pub(super) struct CommandLine {
@@ -85,9 +83,8 @@ impl Machines {
             Program::Example(name) => CommandLine::serve(binary(name)),
             Program::RaftLog => CommandLine { binary: example("raft_log"), arguments: Vec::new() },
             Program::Service(name) => CommandLine { binary: example(name), arguments: Vec::new() },
-            Program::ServiceAt(path) => CommandLine { binary: path.clone(), arguments: Vec::new() },
         };
-        if matches!(self.program, Program::Service(_) | Program::ServiceAt(_)) {
+        if matches!(self.program, Program::Service(_)) {
             line.arguments.push(self.data(id).into());
         } else {
             line.arguments.extend(self.options(id, &more));
@@ -115,7 +112,7 @@ impl Machines {
     /// The arguments that say which node this is, and how it reaches the others.
     pub(super) fn membership(&self, id: u64) -> Vec<OsString> {
         let mut arguments: Vec<OsString> = Vec::new();
-        if matches!(self.program, Program::Service(_) | Program::ServiceAt(_)) {
+        if matches!(self.program, Program::Service(_)) {
             arguments.push(id.to_string().into());
             for peer in self.ids() {
                 arguments.push(self.route(id, peer).into());

@@ -1,9 +1,8 @@
 //! Today's release starts on the full disks that 011d50b8 gets stuck on.
 
-use std::path::PathBuf;
-
 use serde_json::json;
 
+use super::released;
 use crate::common::burst::Call;
 use crate::common::full_disk::{
     LARGE_JOBS, MIB, QUEUE_DISK_BYTES, TINY_JOBS, add_large_jobs_and_restart, cluster_on_disks, restore_stale_backup,
@@ -13,11 +12,6 @@ use crate::common::machines::{Machines, Program, binary};
 
 /// How often a release may refuse work and still delete before a test gives up on it. A refusal takes 3 s.
 const RECOVERIES_MAX: u32 = 100;
-
-fn old_jobs() -> PathBuf {
-    let is_0_1_4 = |old: &PathBuf| old.to_string_lossy().contains("011d50b8");
-    super::binaries("TRAITWIRE_RELEASE_JOBS", "jobs").into_iter().find(is_0_1_4).unwrap()
-}
 
 /// Replaces the release, and returns the number of open jobs by a stale query.
 async fn upgrade_and_read(machines: &mut Machines) -> u64 {
@@ -30,9 +24,9 @@ async fn upgrade_and_read(machines: &mut Machines) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the programs of the releases, and user namespaces"]
+#[ignore = "builds the binaries of a release, and needs user namespaces"]
 async fn a_disk_that_a_burst_has_filled_serves_reads_and_a_backup() {
-    let mut machines = cluster_on_disks(3, old_jobs(), QUEUE_DISK_BYTES).await;
+    let mut machines = cluster_on_disks(3, released("011d50b8", "jobs").await, QUEUE_DISK_BYTES).await;
     add_large_jobs_and_restart(&mut machines).await;
     // Once the release has applied one of these calls, it knows their size, and refuses the rest.
     let leader = machines.leader().await;
@@ -43,9 +37,9 @@ async fn a_disk_that_a_burst_has_filled_serves_reads_and_a_backup() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the programs of the releases, and user namespaces"]
+#[ignore = "builds the binaries of a release, and needs user namespaces"]
 async fn a_disk_that_results_have_filled_serves_reads_and_a_backup() {
-    let mut machines = cluster_on_disks(1, old_jobs(), 160 * MIB).await;
+    let mut machines = cluster_on_disks(1, released("011d50b8", "jobs").await, 160 * MIB).await;
     for _ in 0..1_000 {
         Call::new(&machines, 1, "jobs.add", json!({ "task": "t" })).insist().await;
     }

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use rustix::process::Signal;
 use serde_json::json;
 
+use super::released;
 use crate::common::burst::{
     BURST_PATIENCE, Call, MEMORY_BYTES, Outcome, burst, catch_up, finish_large_jobs, put_document, restart_all,
     small_cluster, small_cluster_with, take_large_jobs,
@@ -15,12 +16,6 @@ use crate::common::process::traitwire;
 use crate::common::wait::{until, within};
 
 const RELEASE: &str = "b6070811";
-
-fn old_binary(variable: &str, name: &str) -> PathBuf {
-    let mut binaries = super::binaries(variable, name).into_iter();
-    let found = binaries.find(|path| path.to_string_lossy().contains(RELEASE));
-    found.unwrap_or_else(|| panic!("{variable} has no path that contains {RELEASE}"))
-}
 
 /// Checks that the old binary has aborted and does so again, and starts the new one on its data.
 async fn replace(machines: &mut Machines, new: PathBuf) {
@@ -58,12 +53,12 @@ pub(super) async fn commit_together(machines: &Machines, leader: u64, calls: Vec
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the programs of the releases"]
+#[ignore = "builds the binaries of a release"]
 async fn a_store_that_keyed_reads_have_ended_starts_again() {
     const READS: u64 = 400;
     // With this timeout, the leader keeps its role for ten seconds while its followers are stopped.
     let options = ["--election-timeout", "5s"];
-    let mut machines = small_cluster_with(3, old_binary("TRAITWIRE_RELEASE", "traitwire"), &options).await;
+    let mut machines = small_cluster_with(3, released(RELEASE, "traitwire").await, &options).await;
     machines.write(&[1, 2, 3], "before").await;
     put_document(&machines).await;
     let leader = machines.leader().await;
@@ -89,9 +84,9 @@ async fn a_store_that_keyed_reads_have_ended_starts_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the programs of the releases"]
+#[ignore = "builds the binaries of a release"]
 async fn a_queue_that_its_workers_have_ended_starts_again() {
-    let mut machines = small_cluster(1, old_binary("TRAITWIRE_RELEASE_JOBS", "jobs")).await;
+    let mut machines = small_cluster(1, released(RELEASE, "jobs").await).await;
     let takes = take_large_jobs(&machines).await;
     replace(&mut machines, binary("jobs")).await;
     finish_large_jobs(&machines, &takes).await;

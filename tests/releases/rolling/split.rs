@@ -9,7 +9,7 @@ use serde_json::json;
 use traitwire::{CallOptions, Code, RpcClient, RpcResult};
 use traitwire_raft::services::rsm::{Agreement, Rsm, RsmStub};
 
-use super::{stop_node, versions};
+use super::{released, stop_node, wait_for_newest_versions};
 use crate::common::exit;
 use crate::common::machines::{Machines, PATIENCE, Program, binary};
 use crate::common::process::new_command;
@@ -68,10 +68,9 @@ async fn fill_keys_unevenly(machines: &mut Machines, old: &Path, leader: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the programs of the releases"]
+#[ignore = "builds the binaries of a release"]
 async fn a_split_cluster_names_its_commands_and_goes_on_from_its_leader() {
-    let is_of_version_5 = |old: &PathBuf| old.to_string_lossy().contains("011d50b8");
-    let old = super::binaries("TRAITWIRE_RELEASE_JOBS", "jobs").into_iter().find(is_of_version_5).unwrap();
+    let old = released("011d50b8", "jobs").await;
     let mut machines = Machines::with_program(3, Program::Store(old.clone())).await;
     machines.start_all(&OPTIONS).await;
     machines.settled().await;
@@ -95,9 +94,16 @@ async fn a_split_cluster_names_its_commands_and_goes_on_from_its_leader() {
 
     // Today's release starts on both nodes, and each names the commands that it has refused.
     let new = binary("jobs");
+    let survivors = [followers[0], leader];
+    for id in survivors {
+        stop_node(&mut machines, id).await;
+    }
+    machines.program = Program::Store(new.clone());
+    for id in survivors {
+        machines.start(id, &OPTIONS).await;
+    }
     let mut first_refused = Vec::new();
-    for id in [followers[0], leader] {
-        replace(&mut machines, id, &new).await;
+    for id in survivors {
         let problem = machines.problem(id, &["keep the node that led then"]).await.problem.unwrap();
         let index = problem.split("from index ").nth(1).and_then(|rest| rest.split(' ').next()).unwrap();
         first_refused.push(index.parse::<u64>().unwrap());
@@ -114,8 +120,6 @@ async fn a_split_cluster_names_its_commands_and_goes_on_from_its_leader() {
     let open =
         until(PATIENCE, "the jobs", async || client.try_call::<_, usize>("jobs.open", &json!({})).await.ok()).await;
     assert_eq!(open, acknowledged);
-    let is_newest =
-        async || versions(&machines, leader).await.filter(|all| all.iter().all(|one| one.version == one.newest));
-    until(PATIENCE, "the newest versions", is_newest).await;
+    wait_for_newest_versions(&machines, leader).await;
     assert!(client.try_call::<_, u64>("jobs.add", &json!({ "task": "pay" })).await.is_ok());
 }

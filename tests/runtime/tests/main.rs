@@ -11,8 +11,6 @@ mod chains;
 mod client_test;
 mod context_test;
 mod farewell_test;
-#[path = "../../user/tests/e36efbb/mocks.rs"]
-mod frozen_mocks;
 mod grpc;
 mod http_test;
 mod limits_test;
