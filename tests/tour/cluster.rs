@@ -91,7 +91,7 @@ async fn over_tls_a_token_allows_only_its_own_keys() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_data_of_the_last_release_opens() {
-    let release = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/fixtures/ff563c3d");
+    let release = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/fixtures/1c811672");
     let mut machines = Machines::new(1).await;
     let mut tar = new_command("tar");
     tar.arg("-xzf").arg(release.join("one-node.tar.gz")).arg("-C").arg(machines.data(1).parent().unwrap());
