@@ -38,6 +38,7 @@ pub(crate) mod inspect;
 mod join;
 mod large;
 mod leader;
+pub(crate) mod legacy;
 mod log;
 pub(crate) mod machine;
 mod memory;
@@ -470,9 +471,9 @@ impl DynRsm {
         self.budget.allowance().status.clone()
     }
 
-    /// Whether the cluster runs timers, and has at least this version of a service.
-    pub(crate) fn runs_timers_of(&self, service: &str, version: u32) -> bool {
-        self.status.rsm_version().runs_timers() && self.status.versions().get(service) >= version
+    /// The version of a service in the log.
+    pub(crate) fn version_of(&self, service: &str) -> u32 {
+        self.status.versions().get(service)
     }
 
     /// The number of commands that wait here for their replies.

@@ -1,4 +1,4 @@
-//! Expires leases in a cluster that cannot use timers yet: a member runs an earlier release, or the version is held.
+//! Expires leases in a store whose log is below the version with timers. That lasts while a member is down.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub(super) async fn expire_leases_until_upgraded(rsm: Weak<RsmHandle<Machine<KvC
     loop {
         tokio::time::sleep(LEASE_CHECK).await;
         let Some(rsm) = rsm.upgrade() else { return };
-        if rsm.runs_timers_of("Kv", LEASE_TIMER_VERSION) {
+        if rsm.version_of("Kv") >= LEASE_TIMER_VERSION {
             return;
         }
         // The log time that a new entry would get. Only a leader has one; `cx.time()` below is that of the last entry.

@@ -165,10 +165,6 @@ impl<A: Snapshot, B: Snapshot> Snapshot for Both<A, B> {
         pieces::join(self.0.snapshot(), self.1.snapshot())
     }
 
-    fn compact_snapshot(&self) -> Box<dyn Read + Send> {
-        pieces::join(self.0.compact_snapshot(), self.1.compact_snapshot())
-    }
-
     fn is_copied_by_snapshots(&self) -> bool {
         self.0.is_copied_by_snapshots() || self.1.is_copied_by_snapshots()
     }

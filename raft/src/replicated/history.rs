@@ -22,23 +22,18 @@ use super::machine::MachineAccess;
 use super::task::worker_of;
 use super::{Machine, Replicated, RunsTasksWith, Worker};
 use crate::rsm::effects::EndedAttempt;
+use crate::rsm::legacy::rules::{ReplayRules, version_of_history};
 use crate::rsm::machine::digest::{DIGEST_FORMAT, Sums, difference};
 use crate::rsm::machine::parts::{Layout, SavedParts, Tree};
 use crate::rsm::machine::supported::SupportedVersions;
 use crate::rsm::machine::task::missing_worker;
-use crate::rsm::machine::version::{RsmVersion, Versions};
+use crate::rsm::machine::version::{NEWEST_RSM, Versions};
 use crate::rsm::runner::Rules;
 use crate::rsm::{DynMachine, MACHINERY, MachineType, Parts};
 use crate::services::raft::SnapshotBytes;
 use crate::storage::format;
 
 const FORMAT: u32 = 4;
-
-/// The version for files of the formats 1 and 2: no timer holds the time back, or has to wait for its turn.
-const RSM_BEFORE_FORMAT_3: RsmVersion = RsmVersion(3);
-
-/// The version of the only release that has written format 3.
-const RSM_OF_FORMAT_3: RsmVersion = RsmVersion(6);
 
 /// With this variable, a history that is missing is recorded.
 const RECORD: &str = "TRAITWIRE_TEST_RECORD";
@@ -201,7 +196,7 @@ fn check(directory: &Path, tested: &TestedServices<'_>, calls: Calls<'_>, mode: 
     let upgraded = check_files(directory, &files, tested)?;
 
     let atomic = atomic_services(tested, &newest);
-    let rsm = Some(RsmVersion::NEWEST.0);
+    let rsm = Some(NEWEST_RSM);
     let mut lines =
         vec![HistoryLine::Header { digests: DIGEST_FORMAT, rsm, versions: newest.clone(), upgraded, atomic }];
     // This runs the test's calls on today's code. It writes no file.
@@ -214,7 +209,7 @@ fn check(directory: &Path, tested: &TestedServices<'_>, calls: Calls<'_>, mode: 
     let file = HistoryFile {
         name: String::new(),
         format: FORMAT,
-        rsm: RsmVersion::NEWEST,
+        rsm: NEWEST_RSM,
         versions: newest,
         has_current_digests: true,
         upgraded: BTreeMap::new(),
@@ -307,7 +302,7 @@ fn check_atomic(file: &HistoryFile, tested: &TestedServices<'_>) -> Result<(), S
 /// Whether a file has the commands that were just recorded in `lines`, so that no new file is needed.
 /// The calls are compared, not their replies. Recording also adds a file if a newer `rsm` stores something else.
 fn has_same_commands(file: &HistoryFile, lines: &[HistoryLine], tested: &TestedServices<'_>, mode: Mode) -> bool {
-    if mode == Mode::Record && file.rsm != RsmVersion::NEWEST && !states(&file.lines).eq(states(lines)) {
+    if mode == Mode::Record && file.rsm != NEWEST_RSM && !states(&file.lines).eq(states(lines)) {
         return false;
     }
     if file.format >= 3 || mode == Mode::Record {
@@ -354,7 +349,7 @@ struct HistoryFile {
     name: String,
     format: u32,
     /// The version by whose rules its commands run.
-    rsm: RsmVersion,
+    rsm: u32,
     versions: Versions,
     /// Whether its digests have today's format. Otherwise its commands only have to run.
     has_current_digests: bool,
@@ -425,16 +420,13 @@ fn read_file(directory: &Path, name: &str) -> Result<HistoryFile, String> {
 }
 
 /// The version of `rsm` of a file with this format, whose header has named `recorded`.
-fn rsm_of(format: u32, recorded: Option<u32>) -> Result<RsmVersion, String> {
-    let newest = RsmVersion::NEWEST.0;
-    match (format, recorded) {
-        (..3, _) => Ok(RSM_BEFORE_FORMAT_3),
-        (3, _) => Ok(RSM_OF_FORMAT_3),
-        (_, Some(version)) if version <= newest => Ok(RsmVersion(version)),
-        (_, Some(version)) => {
-            Err(format!("has version {version} of `rsm`, and this release knows {newest}: upgrade Traitwire"))
+fn rsm_of(format: u32, recorded: Option<u32>) -> Result<u32, String> {
+    match version_of_history(format).or(recorded) {
+        Some(version) if version <= NEWEST_RSM => Ok(version),
+        Some(version) => {
+            Err(format!("has version {version} of `rsm`, and this release knows {NEWEST_RSM}: upgrade Traitwire"))
         }
-        (_, None) => Err("does not name its version of `rsm`: take it from version control again".to_owned()),
+        None => Err("does not name its version of `rsm`: take it from version control again".to_owned()),
     }
 }
 
@@ -445,7 +437,7 @@ fn replay(
     initial_state: &dyn Fn() -> Box<dyn DynMachine>,
     advice: &str,
 ) -> Result<HistoryRunner, String> {
-    let rules = Rules { rsm: file.rsm, ..Rules::NEWEST };
+    let rules = Rules { rsm: ReplayRules::of(file.rsm), ..Rules::NEWEST };
     let mut runner = HistoryRunner::new(initial_state(), file.versions.clone(), rules);
     // The snapshot shows which services the file knows. If it cannot be read, its own line reports that below.
     if let Ok((_, positions)) = restore(file, initial_state) {

@@ -91,7 +91,7 @@ impl<S: Rsm> Layered<S> {
     fn bind(&self, key: Option<&KeyHeader>, command: &RawValue) -> Result<Option<BoundKey>, ReplyErr> {
         let Some(key) = key else { return Ok(None) };
         let call = call_in(self.methods, command)?;
-        Ok(self.keys.bind(key.clone(), &call.method, &into_text(call.arguments), self.rsm.key_comparison()))
+        Ok(self.keys.bind(key.clone(), &call.method, &into_text(call.arguments)))
     }
 
     /// Runs the command of a cluster client at this node, which must lead, and returns its outcome. With an idempotency

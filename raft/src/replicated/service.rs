@@ -162,7 +162,7 @@ impl ReplicaService {
         let (_, arguments) = first_member(command.get()).expect("it was just written");
         let key = self.keys.find(&context, method.name, arguments)?;
         // `bind` adds a hash of the call to the key, so that its reuse for another call is detected.
-        let key = key.and_then(|key| self.keys.bind(key, method.name, arguments, self.rsm.key_comparison()));
+        let key = key.and_then(|key| self.keys.bind(key, method.name, arguments));
         // A retry is safe with an idempotency key, with a request id, or for an idempotent method.
         let may_be_retried = key.is_some() || request_id.is_some() || method.idempotency != Idempotency::None;
         // gRPC clients mark their own retries. An unsafe one is refused if an earlier attempt may have taken effect.

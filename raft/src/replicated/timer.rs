@@ -89,12 +89,11 @@ impl Due<'_> {
     pub fn call<M: Method<INDEX>, const INDEX: usize>(self, method: &MethodDescriptor, arguments: &M::Arguments) {
         self.cx.add_timer_arguments(method.name, arguments);
         let mut arguments = encode_message(method, arguments).unwrap_or_else(|error| panic!("{error}"));
-        // The log of an earlier version must replay as it did, and nodes of that release must store the same.
-        if !M::OPTIONS_WITH_DEFAULTS.is_empty() && !self.cx.keeps_none_in_timers() {
+        if !M::OPTIONS_WITH_DEFAULTS.is_empty() && !self.cx.rules().keeps_none_in_timers {
             arguments = without_nulls(method, &arguments, M::OPTIONS_WITH_DEFAULTS);
         }
         // Every node would exit when the timer is due.
-        if self.cx.refuses_unreadable_timers()
+        if self.cx.rules().refuses_unreadable_writes
             && let Err(error) = serde_json::from_str::<M::Arguments>(&arguments)
         {
             panic!("the arguments of the timer `{}` could not be read back: {error}", method.name);

@@ -88,7 +88,7 @@ impl Undo {
         if self.room > 0 || !state.as_snapshot().needs_undo() {
             return;
         }
-        self.snapshot = read_now(|| state.as_snapshot().compact_snapshot()).ok();
+        self.snapshot = read_now(|| state.as_snapshot().snapshot()).ok();
         let snapshot_bytes = self.snapshot.as_ref().map_or(0, Vec::len);
         self.room = snapshot_bytes.max(LOG_BYTES_MIN);
         self.log = Vec::new();

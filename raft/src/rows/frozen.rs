@@ -36,6 +36,7 @@ impl FrozenRows {
         let lower = store.lower.lock().clone();
         let view = lower.view();
         header.last_id = lower.last_id;
+        header.splits_values = true;
         Self { store, header, lower, view }
     }
 
@@ -71,11 +72,6 @@ impl FrozenRows {
             lower: LowerLayers { frozen, base: Some(opened), ..LowerLayers::default() },
             view: Some(view),
         }))
-    }
-
-    /// Lets a base store the large values of these rows in chunks. Only releases that read those may get to open it.
-    pub(crate) fn allow_chunks(&mut self) {
-        self.header.splits_values = true;
     }
 
     /// The totals of all stored tables. `None` if the state has none.

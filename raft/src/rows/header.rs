@@ -22,8 +22,7 @@ pub(crate) struct TablesHeader {
     /// With a base, the snapshot is a checkpoint: it holds only changes, and is of use only on its own node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) base: Option<NeededBase>,
-    /// Whether a base that takes these rows stores large values in chunks. Only format 5 or later has this, so a
-    /// release that cannot read chunks stops at the snapshot, before it opens the base.
+    /// Whether a base that takes these rows stores large values in chunks. It is false before format 5.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) splits_values: bool,
 }

@@ -89,8 +89,8 @@ fn with_context<T>(context: SerdeContext, work: impl FnOnce() -> T) -> (T, Optio
 /// an immutable layer in `store`, and the saved state gets only a reference to it. Returns the result of `save`, and
 /// the rows of those tables as they are now.
 ///
-/// If `stores_new_tables` is false, a table that has never been stored is saved as a map, which older releases can
-/// read.
+/// If `stores_new_tables` is false, a table that has never been stored is saved as a map, which the previous
+/// release of the service can read.
 pub(crate) fn freeze<T>(store: &Arc<RowStore>, stores_new_tables: bool, save: impl FnOnce() -> T) -> (T, FrozenRows) {
     // The tables label their new layers with this number, so that a flush knows which layers it has written.
     store.lower.lock().last_freeze += 1;
@@ -100,14 +100,6 @@ pub(crate) fn freeze<T>(store: &Arc<RowStore>, stores_new_tables: bool, save: im
     let Some(SerdeContext::Freeze { header, types, .. }) = context else { unreachable!("contexts nest") };
     *store.row_types.lock() = types;
     (saved, FrozenRows::new(store.clone(), header))
-}
-
-/// Whether a freeze runs on this thread, and has written a reference to a table.
-pub(crate) fn has_frozen_tables() -> bool {
-    CONTEXT.with_borrow(|context| match context {
-        Some(SerdeContext::Freeze { header, .. }) => !header.tables.is_empty(),
-        _ => false,
-    })
 }
 
 /// Runs `load`, which deserializes the state. Each reference to a table in `header` becomes a table that reads its rows

@@ -355,8 +355,7 @@ impl Applier {
         }
         self.publish(&state);
         let applied = state.position.index;
-        // Under an older version of `rsm`, no decision aborts a command, so a panic ends the node.
-        let aborts_panics = state.versions.rsm().aborts_panicked_commands();
+        let aborts_panics = state.versions.rules().aborts_panicked_commands;
         drop(state);
 
         self.waiters.resolve(turn.outcomes);

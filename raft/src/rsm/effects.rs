@@ -28,7 +28,7 @@ pub(super) use self::listing::TimerCursor;
 pub use self::log::{EventLog, events_gone};
 #[cfg(feature = "cli")]
 pub(super) use self::saved::SavedCall;
-pub(super) use self::saved::{EffectsHeader, RecordReader, SavedEvents};
+pub(super) use self::saved::{EffectsHeader, RecordReader};
 pub(crate) use self::tasks::{EndedAttempt, StoredTask, TaskNumber, TaskState, Tasks};
 pub use self::timers::TIMERS_MAX;
 pub(super) use self::timers::Timers;

@@ -9,6 +9,7 @@ use crate::storage::StorageError;
 
 /// Why a node cannot start.
 #[derive(thiserror::Error)]
+#[non_exhaustive]
 pub enum OpenError {
     /// The settings are wrong. Nothing was changed.
     #[error(transparent)]
@@ -31,6 +32,9 @@ pub enum OpenError {
         /// Another node of the cluster.
         other: NodeId,
     },
+    /// The state machine has tasks, and the node has no worker for them. Nothing was changed.
+    #[error("{0}")]
+    NoWorker(String),
     /// The system refuses something that the node needs.
     #[error("{path}: {error}", path = path.display())]
     Io {

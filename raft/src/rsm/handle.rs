@@ -184,10 +184,10 @@ impl<M: RawStateMachine> RsmHandle<M> {
         self.inner.hold_version(holds);
     }
 
-    /// Whether the cluster runs timers, and a service has at least this version.
+    /// The version of a service in the log, as far as this node has applied that.
     #[doc(hidden)]
-    pub fn runs_timers_of(&self, service: &str, version: u32) -> bool {
-        self.inner.runs_timers_of(service, version)
+    pub fn version_of(&self, service: &str) -> u32 {
+        self.inner.version_of(service)
     }
 
     /// The number of commands that wait here for their replies.

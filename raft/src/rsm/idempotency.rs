@@ -70,7 +70,7 @@ pub(crate) fn limit_for(key_bytes_max: u64, frees_space: bool) -> u64 {
 }
 
 /// The error for a new key that has no room. `usage` begins its text. The log gets it too, at most once a minute.
-pub(super) fn refusal(usage: &str) -> ReplyErr {
+fn refusal(usage: &str) -> ReplyErr {
     let message = format!(
         "{usage}, so new ones are refused until some expire: shorten `keep_keys` or `Idempotency-Lifetime`, or give \
          the nodes more memory. `status` names the largest holders, and `debug keys drop` frees those of one caller"

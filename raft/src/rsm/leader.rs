@@ -2,7 +2,8 @@
 //!
 //! | file | the leader |
 //! |---|---|
-//! | `versions` | gives a new cluster its versions, and raises them |
+//! | `begin` | gives a new cluster its versions, and makes an old log current |
+//! | `versions` | raises the versions |
 //! | `checks` | compares the nodes, and decides about commands that have panicked |
 //! | `release` | names the binaries in force |
 //! | `timers` | lets due timers run |
@@ -11,6 +12,7 @@
 //! | `limits` | says how much memory those and the timers may take |
 //! | `handover` | finds a node that should lead instead |
 
+mod begin;
 mod checks;
 mod expiry;
 pub(super) mod handover;
@@ -126,6 +128,12 @@ impl LeaderTasks {
         while self.begin_cluster().await.is_err() || !self.status.seen.reach(self.raft.status().last_index).await {
             sleep(RETRY_PAUSE).await;
         }
+        // The log cannot be applied past a command that has panicked, so that must be decided meanwhile.
+        tokio::select! {
+            biased;
+            () = self.make_log_current(term) => {}
+            () = self.check_nodes(term) => {}
+        }
         tokio::join!(
             self.check_nodes(term),
             self.raise_versions(term),
@@ -141,15 +149,10 @@ impl LeaderTasks {
     /// Writes a decision that an operator has asked for, and waits until it is committed.
     ///
     /// # Errors
-    /// If this node does not lead, or the cluster's version of `rsm` is too old. If the term changes meanwhile, the
-    /// decision may or may not have taken effect.
+    /// If this node does not lead. If the term changes meanwhile, the decision may or may not have taken effect.
     pub(super) async fn decide_on_request(&self, decision: Decision) -> Result<(), ReplyErr> {
         let term = self.raft.status().term;
-        // A new cluster must get its versions before the next line can consult them.
-        self.begin_cluster().await?;
-        if !self.status.rsm_version().takes_operator_decisions() {
-            return Err(ReplyErr::NotYetKnown("this needs version 4 of `rsm`: finish the upgrade of all nodes".into()));
-        }
+        self.wait_until_current().await?;
         self.decide(term, decision).await?;
         // In another term, the entry at that index may be another one.
         let status = self.raft.status();
@@ -193,7 +196,9 @@ impl LeaderTasks {
     /// It waits for `seen` (read) and not for `applied`, because a command that has panicked blocks the latter until
     /// this very leader decides about it.
     async fn decide(&self, term: Term, decision: Decision) -> Result<Index, ReplyErr> {
-        let nonce = if self.status.rsm_version().has_nonces() { Some(fastrand::u64(..)) } else { None };
+        // The first decision needs no nonce: the random id of its cluster tells that log from any other.
+        let is_first = matches!(decision, Decision::Begin(_) | Decision::Bootstrap { .. });
+        let nonce = if is_first { None } else { Some(fastrand::u64(..)) };
         let entry = decision.encode(term, self.handles.clock.log_time_ms(term), nonce);
         let (index, _) = self.raft.propose(vec![entry]).await.map_err(refused)?;
         // The wait gives up, with `false`, only if the node stops.

@@ -70,8 +70,7 @@ impl DynRsm {
         config.check()?;
         let io_error = |error| OpenError::Io { path: config.data.clone(), error };
         if let Some(message) = lack_of_worker(&*machine) {
-            // `OpenError` is released, and cannot get a variant for this.
-            return Err(io_error(std::io::Error::new(std::io::ErrorKind::InvalidInput, message)));
+            return Err(OpenError::NoWorker(message));
         }
         let disk = platform::node_disk(&config.data).map_err(io_error)?;
         // Through these, the scrub and the space monitor talk to the log.

@@ -9,16 +9,17 @@ use std::panic::resume_unwind;
 use traitwire_raft_client::replicated::call::is_error;
 
 use super::effects::{Effects, Queue, Timer};
+use super::legacy::rules::ReplayRules;
 use super::machine::context::ApplyContext;
 use super::machine::digest::Digest;
-use super::machine::version::RsmVersion;
 use super::machine::written::{self, WriteRules, WrittenRows};
 use crate::rows::meter::{self, Limit, Meter};
 
 /// Which rules are in force.
 #[derive(Clone, Copy)]
 pub(crate) struct Rules {
-    pub(crate) rsm: RsmVersion,
+    /// Those of the version of `rsm`.
+    pub(crate) rsm: &'static ReplayRules,
     /// Whether another member may have maps in place of all tables. Those have no limit and refuse no row, so tables
     /// must not either.
     pub(crate) may_meet_maps: bool,
@@ -28,7 +29,7 @@ pub(crate) struct Rules {
 
 impl Rules {
     /// The rules of a new cluster.
-    pub(crate) const NEWEST: Self = Self { rsm: RsmVersion::NEWEST, may_meet_maps: false, needs_digests: true };
+    pub(crate) const NEWEST: Self = Self { rsm: ReplayRules::TODAY, may_meet_maps: false, needs_digests: true };
 
     fn limit(self, step: Step<'_>) -> Limit {
         // An upgrade method cannot do its work in steps, since it runs only once.
@@ -38,13 +39,13 @@ impl Rules {
     fn for_rows(self, step: Step<'_>) -> WriteRules {
         let may_meet_maps = self.may_meet_maps && !step.is_upgrade();
         WriteRules {
-            refuses_unreadable_rows: self.rsm.refuses_unreadable_writes() && !may_meet_maps,
-            digests_changes: self.needs_digests && self.rsm.compares_changed_rows(),
+            refuses_unreadable_rows: self.rsm.refuses_unreadable_writes && !may_meet_maps,
+            digests_changes: self.needs_digests && self.rsm.compares_changed_rows,
         }
     }
 
     fn digests_reply(self, step: Step<'_>) -> bool {
-        self.needs_digests && self.rsm.checks_consistency() && !step.is_upgrade()
+        self.needs_digests && self.rsm.digests_replies && !step.is_upgrade()
     }
 }
 
@@ -185,40 +186,38 @@ impl Runner {
     }
 
     /// Tells a context the rules that it enforces itself.
-    fn prepare(&mut self, rsm: RsmVersion, step: Step<'_>, cx: &mut ApplyContext) {
+    fn prepare(&mut self, rsm: &'static ReplayRules, step: Step<'_>, cx: &mut ApplyContext) {
         self.set_command_time(rsm, cx);
-        cx.set_refuses_unreadable_timers(rsm.refuses_unreadable_writes());
-        cx.set_keeps_none_in_timers(rsm.keeps_none_in_timers());
-        cx.set_undoes_err_replies(rsm.undoes_err_replies());
+        cx.set_rules(rsm);
         if let Some(ids) = self.effects.taken_ids() {
             cx.set_taken_ids(ids);
         }
         if let Step::Timer(timer) = step {
             cx.set_running_timer(timer.key());
-            if rsm.queues_backdated_timers_last() {
+            if rsm.queues_backdated_timers_last {
                 cx.set_timer_turn(self.effects.turn_of(timer, cx.time_ms()));
             }
         }
     }
 
     /// Gives a context its command time, behind which no later one goes.
-    pub(in crate::rsm) fn set_command_time(&mut self, rsm: RsmVersion, cx: &mut ApplyContext) {
+    pub(in crate::rsm) fn set_command_time(&mut self, rsm: &ReplayRules, cx: &mut ApplyContext) {
         let log_time_ms = cx.time_ms();
         self.last_seen_ms = self.held_time_ms(rsm, log_time_ms).unwrap_or(log_time_ms);
         cx.hold_at(self.last_seen_ms);
     }
 
     /// Gives the context of a query its command time.
-    pub(crate) fn set_query_time(&self, rsm: RsmVersion, cx: &mut ApplyContext) {
+    pub(crate) fn set_query_time(&self, rsm: &ReplayRules, cx: &mut ApplyContext) {
         if let Some(held_ms) = self.held_time_ms(rsm, cx.time_ms()) {
             cx.hold_at(held_ms);
         }
     }
 
     /// The command time at this log time, if an overdue timer holds it back.
-    pub(in crate::rsm) fn held_time_ms(&self, rsm: RsmVersion, log_time_ms: u64) -> Option<u64> {
+    pub(in crate::rsm) fn held_time_ms(&self, rsm: &ReplayRules, log_time_ms: u64) -> Option<u64> {
         // A timer may be set for a time that commands have seen already.
         let held_ms = self.effects.first_time_ms().max(self.last_seen_ms);
-        if held_ms < log_time_ms && rsm.holds_command_time() { Some(held_ms) } else { None }
+        if held_ms < log_time_ms && rsm.holds_command_time { Some(held_ms) } else { None }
     }
 }

@@ -242,7 +242,7 @@ impl AppliedState {
     }
 
     pub(super) fn release(&self) -> Release {
-        Release::new(self.versions.rsm(), self.in_force.as_ref())
+        self.in_force.clone().map_or(Release::Unnamed, Release::Named)
     }
 
     /// Announces the commands in these entries to the state machine, which may load their data into the CPU's cache.
@@ -266,9 +266,7 @@ impl AppliedState {
             Payload::Command(command) => outcome = self.apply_command(index, command, run)?,
             Payload::Membership(membership) => {
                 // Nodes that disagree about the members must not continue, even if their states are the same.
-                // So they enter both digests: the present one, and the CRC-32 of the first release.
                 self.digest_own_step(index, membership);
-                self.digest_in_first_format(&serde_json::to_string(membership).expect("it has string keys"));
             }
             Payload::Blank => {}
         }
@@ -286,10 +284,10 @@ impl AppliedState {
     /// that timer is dropped.
     fn skip_on_request(&mut self, index: Index, command: &Command) {
         tracing::warn!(index, "skipped a command at an operator's request: {}", Excerpt(command.json()));
-        self.digest_skipped(index);
+        self.digest_own_step(index, &SKIPPED);
         // An entry for a timer does not name it, but runs the first that is due. Unless that timer is dropped, the next
         // such entry would run it. `true` reads the entry strictly, as all versions with this rule do.
-        if self.versions.rsm().drops_skipped_timers()
+        if self.versions.rules().drops_skipped_timers
             && let Ok(Some(Entry { at, wall, action: Action::Timer, .. })) = Entry::read(command, true)
         {
             // The entry's date and time still count, because they decide which timer is due. Nothing uses the context.
@@ -313,7 +311,7 @@ impl AppliedState {
         {
             return Ok(Some(outcome));
         }
-        let is_strict = self.versions.rsm().reads_entries_strictly();
+        let is_strict = self.versions.rules().reads_entries_strictly;
         match Entry::read(command, is_strict) {
             Ok(Some(entry)) => self.apply_parsed(index, entry).map(Some),
             Ok(None) => {
@@ -385,7 +383,7 @@ impl AppliedState {
         if let Some(suppressed) = SKIPPED_LOG.permit() {
             tracing::error!(index, suppressed, "skipped an entry that is not a command: {}", Excerpt(command.json()));
         }
-        self.digest_skipped(index);
+        self.digest_own_step(index, &SKIPPED);
     }
 
     /// Marks the state as used, because it is about to change. If the log has named no versions so far, the change
@@ -402,22 +400,8 @@ impl AppliedState {
 
     /// Adds what Traitwire itself has done at an index to the digest of replies.
     fn digest_own_step(&mut self, index: Index, step: &impl serde::Serialize) {
-        if self.versions.rsm().checks_consistency() {
+        if self.versions.rules().digests_replies {
             self.digests.add_own_step(index, step);
         }
-    }
-
-    /// Adds text to the CRC-32 that the first release uses as its digest, as long as a member may run that release.
-    fn digest_in_first_format(&mut self, text: &str) {
-        if self.versions.needs_first_formats() {
-            let mut crc = crc32fast::Hasher::new_with_initial(self.digests.first_format_crc);
-            crc.update(text.as_bytes());
-            self.digests.first_format_crc = crc.finalize();
-        }
-    }
-
-    fn digest_skipped(&mut self, index: Index) {
-        self.digest_own_step(index, &SKIPPED);
-        self.digest_in_first_format(SKIPPED);
     }
 }

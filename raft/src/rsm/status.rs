@@ -3,7 +3,7 @@
 pub(super) mod reporter;
 pub(super) mod watermark;
 
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard};
 
 use tokio::sync::Notify;
@@ -13,7 +13,7 @@ use self::watermark::Watermark;
 use super::guard::release::Release;
 use super::guard::standing::{Readiness, Standing};
 use super::idempotency::KeyUsage;
-use super::machine::version::{RsmVersion, Versions};
+use super::machine::version::Versions;
 use super::state::upgrades::FailedUpgrade;
 use crate::services::backup::LogCalendar;
 use crate::services::raft::{Index, MarkDigests, MemoryLimits};
@@ -36,9 +36,10 @@ pub(super) struct ApplyStatus {
     holds_version: AtomicBool,
     /// Whether the state in memory is half changed, or older than `applied`.
     is_rebuilding: AtomicBool,
-    /// Whether a leader may put commands into the log, because the versions of a new cluster are there.
+    /// Whether the cluster is not new: it has its versions, or commands have reached its state.
     has_begun: AtomicBool,
-    rsm_version: AtomicU32,
+    /// Whether the log has what today's commands rely on: a version of `rsm` that is still written, and limits.
+    is_current: AtomicBool,
     /// Whether each service has the newest version of this binary.
     has_newest_services: AtomicBool,
     summary: Mutex<Summary>,
@@ -109,8 +110,8 @@ impl Summary {
     }
 
     pub(super) fn readiness(&self) -> Readiness {
-        // Without checks, a binary on trial has nothing to wait for.
-        self.checks.standing.readiness(self.checks.is_on_trial && self.state.versions.rsm().checks_consistency())
+        // A new cluster has nothing that a check could compare.
+        self.checks.standing.readiness(self.checks.is_on_trial && self.state.is_used)
     }
 }
 
@@ -150,7 +151,7 @@ impl ApplyStatus {
             is_rebuilding: AtomicBool::new(false),
             has_begun: AtomicBool::new(false),
             has_newest_services: AtomicBool::new(false),
-            rsm_version: AtomicU32::new(1),
+            is_current: AtomicBool::new(false),
             summary: Mutex::default(),
             check_wanted: Notify::new(),
         }
@@ -168,12 +169,12 @@ impl ApplyStatus {
         self.summary().checks.release.clone()
     }
 
-    pub(super) fn rsm_version(&self) -> RsmVersion {
-        RsmVersion(self.rsm_version.load(Ordering::Acquire))
+    pub(super) fn is_current(&self) -> bool {
+        self.is_current.load(Ordering::Acquire)
     }
 
-    pub(super) fn set_rsm_version(&self, RsmVersion(version): RsmVersion) {
-        self.rsm_version.store(version, Ordering::Release);
+    pub(super) fn set_current(&self, is_current: bool) {
+        self.is_current.store(is_current, Ordering::Release);
     }
 
     pub(super) fn has_newest_services(&self) -> bool {

@@ -51,13 +51,13 @@ impl<S: Snapshot + Default> Node<S> {
     }
 
     fn freeze(&self, index: u64) -> (Saved, FrozenRows) {
-        let (rest, frozen) = serde_context::freeze(&self.store, true, || self.state.compact_snapshot());
+        let (rest, frozen) = serde_context::freeze(&self.store, true, || self.state.snapshot());
         let (header, rows) = frozen.checkpoint();
         (Saved(index, header, bytes(rest), bytes(rows)), frozen)
     }
 
     fn spill(&self, index: u64) {
-        let (_, mut frozen) = serde_context::freeze(&self.store, true, || self.state.compact_snapshot());
+        let (_, mut frozen) = serde_context::freeze(&self.store, true, || self.state.snapshot());
         frozen.release_view();
         frozen.spill(index).unwrap();
     }
@@ -193,7 +193,7 @@ fn to_others_it_is_a_map_or_a_set() {
     let maps: Maps = serde_json::from_str(json).unwrap();
     let tables: Tables = serde_json::from_str(json).unwrap();
     assert_eq!(serde_json::to_string(&tables).unwrap(), json);
-    assert_eq!(bytes(tables.compact_snapshot()), bytes(maps.compact_snapshot()));
+    assert_eq!(bytes(tables.snapshot()), bytes(maps.snapshot()));
     assert_eq!(schemars::schema_for!(Tables), schemars::schema_for!(Maps));
     assert_eq!(tables.1.prefix("a").rev().collect::<Vec<_>>(), ["ac", "ab"]);
 }

@@ -1,27 +1,23 @@
 //! The lines of `status` about the release in force, and the nodes on trial.
 
-use crate::rsm::machine::version::{MACHINERY, RsmVersion};
 use crate::services::rsm::{BinaryStatus, NodeStanding, OverviewReply};
 
 /// Each line begins with a line break. There is none if no node has answered.
 pub(super) fn lines(nodes: &[&OverviewReply]) -> String {
     let reporting = nodes.iter().map(|node| (*node, &node.binary));
-    let Some((furthest, BinaryStatus { in_force, .. })) =
-        reporting.clone().max_by_key(|(node, _)| node.status.applied_index)
+    let Some((_, BinaryStatus { in_force, .. })) = reporting.clone().max_by_key(|(node, _)| node.status.applied_index)
     else {
         return String::new();
     };
-    let mut lines = if !in_force.is_empty() {
+    let has_release = !in_force.is_empty();
+    let mut lines = if has_release {
         format!("\nin force: binary {}", in_force.join(", "))
-    } else if can_name_binaries(furthest) {
-        "\nin force: none until all voters have answered, so the quorum decides each check".to_owned()
     } else {
-        "\nin force: none until `rsm` is 7, so the quorum decides each check".to_owned()
+        "\nin force: none until all voters have answered, so the quorum decides each check".to_owned()
     };
     for (node, binary) in reporting {
         let is_ready_unchecked = binary.standing == NodeStanding::Unchecked && node.is_ready;
         // Without a release in force, a trial says nothing, unless the node has skipped its check.
-        let has_release = !in_force.is_empty();
         if in_force.contains(&binary.checksum) || !has_release && !is_ready_unchecked {
             continue;
         }
@@ -38,11 +34,6 @@ pub(super) fn lines(nodes: &[&OverviewReply]) -> String {
     lines
 }
 
-fn can_name_binaries(node: &OverviewReply) -> bool {
-    let mut versions = node.versions.versions.iter();
-    versions.any(|info| info.name == MACHINERY && RsmVersion(info.version).names_binaries_in_force())
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -50,8 +41,8 @@ mod tests {
     use super::*;
     use crate::services::rsm::{BackupStatus, KeySpace, SpaceReply};
 
-    fn node(id: u64, rsm: u32, binary: BinaryStatus, is_ready: bool) -> OverviewReply {
-        let version = json!({ "name": "rsm", "version": rsm, "oldest": 1, "newest": 7 });
+    fn node(id: u64, binary: BinaryStatus, is_ready: bool) -> OverviewReply {
+        let version = json!({ "name": "rsm", "version": 7, "oldest": 1, "newest": 7 });
         let overview = json!({
             "status": {
                 "id": id, "role": "follower", "term": 1, "leader": 1, "commit_index": 9, "applied_index": 9,
@@ -70,16 +61,15 @@ mod tests {
         let named = |checksum, standing| BinaryStatus::new(checksum, &[10], standing);
         let unnamed = || BinaryStatus::new(11, &[], Agrees);
         let on_trial = "in force: binary a; on trial: node 2 with binary b";
-        for (rsm, first, second, is_ready, expected) in [
-            (7, named(10, Agrees), named(10, Unchecked), true, "in force: binary a".to_owned()),
-            (7, named(10, Agrees), named(11, Agrees), true, on_trial.to_owned()),
-            (7, named(10, Agrees), named(11, Outvoted), false, format!("{on_trial}, outvoted")),
-            (7, named(10, Agrees), named(11, Unchecked), false, format!("{on_trial}, waits for a check")),
-            (7, named(10, Agrees), named(11, Unchecked), true, format!("{on_trial}, ready without a check, because")),
-            (7, unnamed(), unnamed(), true, "in force: none until all voters have answered, so the quorum".to_owned()),
-            (6, unnamed(), unnamed(), true, "in force: none until `rsm` is 7".to_owned()),
+        for (first, second, is_ready, expected) in [
+            (named(10, Agrees), named(10, Unchecked), true, "in force: binary a".to_owned()),
+            (named(10, Agrees), named(11, Agrees), true, on_trial.to_owned()),
+            (named(10, Agrees), named(11, Outvoted), false, format!("{on_trial}, outvoted")),
+            (named(10, Agrees), named(11, Unchecked), false, format!("{on_trial}, waits for a check")),
+            (named(10, Agrees), named(11, Unchecked), true, format!("{on_trial}, ready without a check, because")),
+            (unnamed(), unnamed(), true, "in force: none until all voters have answered, so the quorum".to_owned()),
         ] {
-            let text = lines(&[&node(1, rsm, first, true), &node(2, rsm, second, is_ready)]);
+            let text = lines(&[&node(1, first, true), &node(2, second, is_ready)]);
             let text = text.trim_start().replace('\n', "; ").replace(&"0".repeat(15), "");
             assert!(text.starts_with(&expected), "{text}");
             assert_eq!(text.matches("on trial").count(), expected.matches("on trial").count(), "{text}");

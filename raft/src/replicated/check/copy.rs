@@ -90,7 +90,7 @@ impl StateCopy {
         let mut parts = Vec::new();
         for part in self.machine.state_parts() {
             let mut bytes = Vec::new();
-            let read = part.compact_snapshot().read_to_end(&mut bytes);
+            let read = part.snapshot().read_to_end(&mut bytes);
             read.map_err(|error| Rule::Restores.broken(format!("The state cannot be saved: {error}")))?;
             parts.push(bytes);
         }

@@ -12,7 +12,6 @@ use crate::rsm::TIMERS_MAX;
 use crate::rsm::idempotency::{KEY_BYTES_DEFAULT, LoggedKey, limit_for};
 use crate::rsm::runner::Step;
 use crate::services::replicated::key_header;
-use crate::services::replicated::key_rules::Compared;
 use crate::services::replicated::retries;
 
 impl LocalNode {
@@ -77,7 +76,7 @@ impl LocalNode {
     fn idempotency_key(&self, context: &CallContext, method: &str, arguments: &str) -> RpcResult<Option<LoggedKey>> {
         let Some(header) = self.key_rules.find(context, method, arguments)? else { return Ok(None) };
         // `bind` returns `None` for a query, which needs no key.
-        let Some(bound) = self.key_rules.bind(header, method, arguments, Compared::AsReceived) else { return Ok(None) };
+        let Some(bound) = self.key_rules.bind(header, method, arguments) else { return Ok(None) };
         let caller = caller_name::current(&self.cluster);
         Ok(Some(LoggedKey::new(caller.as_deref(), &bound.key)))
     }

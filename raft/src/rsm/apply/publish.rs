@@ -18,7 +18,7 @@ impl Applier {
         if state.position.is_used {
             self.status.note_begun();
         }
-        self.status.set_rsm_version(state.versions.rsm());
+        self.status.set_current(!state.versions.is_legacy() && state.limits.is_some());
         self.status.set_has_newest_services(state.supported.are_services_reached_by(&state.versions));
         // A new count wakes the live queries.
         self.handles.effects.note_changes(state.position.change_count);

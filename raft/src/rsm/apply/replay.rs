@@ -207,7 +207,6 @@ pub(in crate::rsm) fn check_versions(state: &AppliedState, opened: &Opened) -> R
             | Decision::ResetDate { .. }
             | Decision::Limits(_)
             | Decision::DropKeys { .. }
-            | Decision::Pause { .. }
             | Decision::Hold { .. }
             | Decision::InForce { .. }
             | Decision::Attempts(_) => {}

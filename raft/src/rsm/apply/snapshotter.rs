@@ -12,7 +12,6 @@ use traitwire::log::LogThrottle;
 use super::save::{LOG_INTERVAL, SaveJob};
 use crate::rsm::RsmConfig;
 use crate::rsm::checks::tracker::CheckState;
-use crate::rsm::machine::cbor::WithoutCbor;
 use crate::rsm::machine::snapshot::measured;
 use crate::rsm::snapshots::failures::WriteFailures;
 use crate::rsm::snapshots::policy::{
@@ -264,8 +263,7 @@ impl Snapshotter {
     /// While the previous release may return (`may_roll_back`), a snapshot holds only a compared state.
     pub(super) fn step(&mut self, state: &AppliedState, may_roll_back: bool) -> SnapshotSummary {
         let keeps_newest = self.keeps_newest(state);
-        let lacks_comparison =
-            may_roll_back && state.versions.rsm().compares_states_on_request() && !state.digests.is_state_compared();
+        let lacks_comparison = may_roll_back && !state.digests.is_state_compared();
         self.resolve_unconfirmed(state, !keeps_newest && !lacks_comparison);
         let limit = self.log_limit(state);
         let replies = state.digests.check_state();
@@ -416,20 +414,13 @@ impl Snapshotter {
     /// Takes a view of the state that later commands do not change, with all that `save` needs. Writes nothing yet.
     fn freeze(&self, state: &AppliedState, reason: SnapshotReason) -> FrozenState {
         let (checkpoint, flush) = state.checkpoint();
-        // A member may still run the first release, which reads only JSON. `WithoutCbor` fails a snapshot that has
-        // CBOR.
-        let bytes: Box<dyn Read + Send> = if state.versions.needs_first_formats() {
-            Box::new(WithoutCbor::new(checkpoint))
-        } else {
-            Box::new(checkpoint)
-        };
         FrozenState {
             index: state.position.index,
             reason,
             log_bytes: self.log.since_snapshot,
             obsolete_up_to: state.handles.snapshot_requests.lock().obsolete_up_to(),
             extras: state.extras(),
-            bytes,
+            bytes: Box::new(checkpoint),
             verify: state.machine.machine_type().check_state,
             flush,
         }

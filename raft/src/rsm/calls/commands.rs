@@ -16,7 +16,7 @@ use crate::services::rsm::ReplyErr;
 /// How long a command waits while the leader finds out whether all members know it. That includes a version's rise.
 const ASKING_WAIT_MAX: Duration = Duration::from_secs(3);
 
-pub(super) const UPGRADE_THE_REST: &str = "upgrade the remaining nodes, and end any `--hold-version`";
+const UPGRADE_THE_REST: &str = "upgrade the remaining nodes, and end any `--hold-version`";
 
 impl DynRsm {
     /// Refuses a command with a variant that needs a later version of its service. Some voter may not know it.
@@ -68,9 +68,9 @@ impl DynRsm {
         Err(ReplyErr::NotYetKnown(format!("not every voter knows the variant `{name}` yet: {UPGRADE_THE_REST}")))
     }
 
-    /// The variants of this binary, as the log is to list them. Empty while it cannot list any.
+    /// The variants of this binary, as the log is to list them.
     pub(crate) fn variants_to_list(&self) -> Vec<&str> {
-        if self.status.rsm_version().lists_variants() { self.reporter.variants.names() } else { Vec::new() }
+        self.reporter.variants.names()
     }
 
     /// Whether a member reports the same variants as this binary has.

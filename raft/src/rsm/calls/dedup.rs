@@ -3,10 +3,8 @@
 use serde_json::value::RawValue;
 
 use crate::rsm::DynRsm;
-use crate::rsm::idempotency::{KeyUsage, LoggedKey, limit_for, refusal};
+use crate::rsm::idempotency::{KeyUsage, LoggedKey};
 use crate::rsm::log::decision::Decision;
-use crate::services::replicated::key_header;
-use crate::services::replicated::key_rules::Compared;
 use crate::services::rsm::{KeyHolder, ReplyErr};
 
 /// The status names this many callers that hold idempotency keys.
@@ -20,16 +18,6 @@ impl DynRsm {
     /// How much the idempotency keys take, as the applier has last published it.
     pub(crate) fn key_usage(&self) -> KeyUsage {
         self.status.summary().state.keys
-    }
-
-    /// How new keys are compared. A retry may reach any member, so all must know that way.
-    pub(crate) fn key_comparison(&self) -> Compared {
-        let version = self.status.rsm_version();
-        // A node that knows of no keys yet, as in a new cluster, has yet to learn the version. It expects the newest.
-        if version.keeps_idempotency_keys() && !version.compares_received_arguments() {
-            return Compared::AsSent;
-        }
-        Compared::AsReceived
     }
 
     /// How much all idempotency keys may take.
@@ -54,11 +42,8 @@ impl DynRsm {
     /// Commits a decision that forgets the keys of a caller, or of all that have no name. Returns what the caller held
     /// just before. Fails unless this node leads.
     pub(crate) async fn drop_keys(&self, caller: Option<String>) -> Result<KeyHolder, ReplyErr> {
-        // A new leader may not have applied the entry that has raised the version.
+        // A new leader may not have applied the entries with the latest keys.
         self.confirm_read().await?;
-        if !self.status.rsm_version().has_limits_in_log() {
-            return Err(ReplyErr::NotYetKnown("this needs version 5 of `rsm`: finish the upgrade of all nodes".into()));
-        }
         let held = self.keys_of(caller.clone());
         self.leader.decide_on_request(Decision::DropKeys { caller }).await?;
         Ok(held)
@@ -71,31 +56,6 @@ impl DynRsm {
         let is_room_short = summary.state.keys.bytes >= limits.key_bytes / RESERVE_FROM_PART;
         drop(summary);
         is_room_short && self.admission.frees_space(command)
-    }
-
-    /// Refuses a command with an idempotency key if some member cannot keep keys yet.
-    ///
-    /// While the log has no limits, no node can refuse a key when it applies the command. So until then, this also
-    /// refuses if the keys have used up their space. It does not look at the key: after `Exhausted`, `submit` still
-    /// answers a known one with `stored_reply_or`.
-    pub(super) async fn admit_key(&self, command: &str) -> Result<(), ReplyErr> {
-        if !self.status.rsm_version().keeps_idempotency_keys() {
-            // A new leader may not have applied the entry that has raised the version. `confirm_read` waits until it
-            // has applied all that is committed.
-            Box::pin(self.confirm_read()).await?;
-            if !self.status.rsm_version().keeps_idempotency_keys() {
-                return Err(key_header::not_available());
-            }
-        }
-        if self.status.summary().state.limits.is_some() {
-            return Ok(());
-        }
-        let limit = self.reporter.limits.key_bytes;
-        let bytes = self.key_usage().bytes;
-        if bytes < limit || bytes < limit_for(limit, self.admission.frees_space(command)) {
-            return Ok(());
-        }
-        Err(refusal(&format!("idempotency keys take their limit of {limit} bytes")))
     }
 
     /// Answers a known idempotency key with its stored outcome, without writing an entry. For a new key, it returns

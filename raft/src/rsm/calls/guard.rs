@@ -29,7 +29,7 @@ impl DynRsm {
         let checks = self.status.summary().checks.clone();
         let in_force = match &checks.release {
             Release::Named(binaries) => binaries.iter().copied().collect(),
-            Release::Earlier | Release::Unnamed => Vec::new(),
+            Release::Unnamed => Vec::new(),
         };
         BinaryStatus::new(self.status.binary, &in_force, checks.standing.reported())
     }
@@ -91,11 +91,10 @@ impl DynRsm {
         checks.last_result.map(|last| StateCheck { agreement, ..last })
     }
 
-    /// Whether the nodes in force may yet outvote the state at `index`. An older leader may never compare it.
+    /// Whether the nodes in force may yet outvote the state at `index`.
     fn lacks_comparison(&self, index: Index) -> bool {
         let is_compared = self.status.summary().checks.compared_index >= index;
-        let can_ask = self.status.rsm_version().compares_states_on_request();
-        self.status.release().ranks_above(self.status.binary) && can_ask && !is_compared
+        self.status.release().ranks_above(self.status.binary) && !is_compared
     }
 
     /// Whether this is a follower that no check has compared since its start. It may have entries that a quorum has
@@ -103,7 +102,7 @@ impl DynRsm {
     fn may_have_other_log(&self, index: Index) -> bool {
         let checks = self.status.summary().checks.clone();
         let is_unchecked = checks.standing == Standing::Unchecked && checks.compared_index < index;
-        is_unchecked && self.status.rsm_version().compares_states_on_request() && !self.raft.is_leader()
+        is_unchecked && !self.raft.is_leader()
     }
 
     /// Asks for a check that compares the state up to `index`. Returns whether one has ended within `time`.

@@ -2,10 +2,8 @@
 
 use traitwire::log::Excerpt;
 
-use super::commands::UPGRADE_THE_REST;
 use crate::rsm::DynRsm;
 use crate::rsm::log::decision::{Decision, MethodNames};
-use crate::rsm::machine::task::TaskType;
 use crate::rsm::state::pauses::ALL_METHODS;
 use crate::services::rsm::{PauseArgs, ReplyErr};
 
@@ -26,45 +24,13 @@ impl DynRsm {
         known.extend(self.machine_type.pausable_methods());
         let methods = select(known, method).map_err(ReplyErr::Invalid)?;
         let names = Vec::from_iter(methods.keys().map(String::as_str)).join(", ");
-        let decision = self.pause_decision(methods, reason.clone(), by.clone())?;
+        let decision = Decision::Hold { methods, reason: reason.clone(), by: by.clone(), spares_timers: false };
         self.leader.decide_on_request(decision).await?;
         match reason {
             Some(reason) => tracing::info!(methods = names, reason, by, "an operator has paused methods"),
             None => tracing::info!(methods = names, by, "an operator has resumed methods"),
         }
         Ok(())
-    }
-
-    /// Whether this is a task or its `then`, which the log lists among the commands.
-    fn is_of_task(&self, name: &str) -> bool {
-        (self.machine_type.task_types)().iter().flat_map(TaskType::names).any(|own| own == name)
-    }
-
-    /// The decision in the newest form that all members know.
-    fn pause_decision(
-        &self,
-        mut methods: MethodNames,
-        reason: Option<String>,
-        by: Option<String>,
-    ) -> Result<Decision, ReplyErr> {
-        let rsm = self.status.rsm_version();
-        if rsm.pauses_timers() {
-            return Ok(Decision::Hold { methods, reason, by });
-        }
-        let needs =
-            |version| ReplyErr::NotYetKnown(format!("this needs version {version} of `rsm`: {UPGRADE_THE_REST}"));
-        if methods.len() > 1 {
-            return Err(needs(7));
-        }
-        let Some((method, aliases)) = methods.pop_first() else { return Err(needs(7)) };
-        let is_command = (self.machine_type.command_names)().contains(&method.as_str()) && !self.is_of_task(&method);
-        if reason.is_some() && !is_command {
-            return Err(needs(7));
-        }
-        if !rsm.pauses_commands() {
-            return Err(needs(6));
-        }
-        Ok(Decision::Pause { method, aliases, reason })
     }
 }
 

@@ -12,7 +12,7 @@ use crate::access::caller_name::{self, CALLER_BYTES_MAX};
 use crate::core::ProposalResult;
 use crate::rsm::log::entry::{self, Action, RunEntry, Stamp};
 use crate::rsm::waiters::WaitRefused;
-use crate::rsm::{DynRsm, deadline, not_submitted, refused, stopping};
+use crate::rsm::{DynRsm, not_submitted, refused, stopping};
 use crate::rules::calls::entry_id;
 use crate::services::raft::{Command, Index, Term};
 use crate::services::rsm::{BATCH_REPLY_BYTES, BatchOutcome, NumberedCommand, ReplyErr, SubmitBatchArgs, Ticket};
@@ -151,8 +151,8 @@ impl DynRsm {
         Ok(())
     }
 
-    /// Checks that every voter knows each method and variant, and that the cluster can keep each idempotency key. Also
-    /// replaces the name of each session, the random number that its client knows, by the id that it has in the log.
+    /// Checks that every voter knows each method and variant. Also replaces the name of each session, the random
+    /// number that its client knows, by the id that it has in the log.
     async fn check_against_log(&self, submissions: &mut [Submission<'_>]) -> Result<(), ReplyErr> {
         // Neighbours mostly have the same method and the same session, so the last of each is not looked up again.
         let mut last_method = None;
@@ -170,9 +170,6 @@ impl DynRsm {
             if self.reporter.variants.may_be_unknown(&self.handles.commands) {
                 Box::pin(self.check_every_voter_reads(submission.command.get())).await?;
             }
-            if submission.key.is_some() {
-                self.admit_key(submission.command.get()).await?;
-            }
             if let Some(request_id) = &mut submission.request_id {
                 let name = request_id.session;
                 request_id.session = match last_session {
@@ -185,18 +182,16 @@ impl DynRsm {
         Ok(())
     }
 
-    /// Makes an entry of each command, with a random id and the log time. Once all members can read them, an entry also
-    /// has its caller, and the system time if the date that commands see needs a correction.
+    /// Makes an entry of each command, with a random id, the log time and its caller. It also has the system time if
+    /// the date that commands see needs a correction.
     ///
     /// `unwritten` is the room that large commands have reserved in the log. It is only passed on with the entries.
     fn encode(&self, submissions: &[Submission<'_>], unwritten: Option<OwnedSemaphorePermit>) -> Proposal {
         let at = self.stamp_ms();
-        let has_stamps = self.status.rsm_version().stamps_callers_and_dates();
-        let wall = if has_stamps { self.handles.calendar.correction(at) } else { None };
+        let wall = self.handles.calendar.correction(at);
         let mut entries = Vec::with_capacity(submissions.len());
         for Submission { command, request_id, caller, key, .. } in submissions {
-            let by = if has_stamps { *caller } else { None };
-            let stamp = Stamp { at, wall, by };
+            let stamp = Stamp { at, wall, by: *caller };
             let command = command.get();
             let frees_space = key.is_some() && self.needs_key_reserve(command);
             entries.push(RunEntry { id: entry_id(), stamp, ticket: *request_id, key: *key, frees_space, command });
@@ -213,34 +208,26 @@ impl DynRsm {
         owner: Option<u64>,
         action: Action<'_>,
     ) -> Result<Box<RawValue>, ReplyErr> {
+        // A new cluster can open a session before it has its versions.
+        if self.status.has_begun() {
+            self.leader.wait_until_current().await?;
+        }
         let entry = entry::encode(id, owner, self.stamp_ms(), &action);
         only_outcome(self.propose(Proposal { ids: vec![id], entries: vec![entry], unwritten: None }).await?)
     }
 
-    /// Waits until this node may write commands. A new leader may first have to apply the entries of earlier terms, and
-    /// to run the timers whose dates have passed. A new cluster first needs the entry with its versions, which this
-    /// writes if necessary.
+    /// Waits until this node may write commands. A new leader may first have to apply the entries of earlier terms, to
+    /// make the log current, and to run the timers whose dates have passed.
     ///
     /// # Errors
-    /// If that takes too long, or if the cluster is new and this node does not lead.
+    /// If that takes too long, or if the log is not current and this node does not lead.
     pub(super) async fn wait_until_begun(&self) -> Result<(), ReplyErr> {
         let is_replaying = self.status.applied.get() < self.status.last_index_at_start;
-        // An entry that this node has yet to apply may raise the version, and commands then need their callers.
-        let may_lack_version = !self.status.rsm_version().stamps_callers_and_dates();
         // `has_dates` says whether a timer is set for a date, which may have passed while there was no leader.
-        if is_replaying || may_lack_version || self.effects().has_dates() {
+        if is_replaying || self.effects().has_dates() {
             Box::pin(self.leader.wait_until_ready()).await?;
         }
-        if self.status.has_begun() {
-            return Ok(());
-        }
-        // The cluster is new. The outer error is the timeout, and the inner one is that of its first entry.
-        match Box::pin(timeout_at(deadline(0), self.leader.begin_cluster())).await {
-            // Whatever has become of the first entry, the caller's command is in no log.
-            Ok(Err(ReplyErr::NoAnswer { message, .. })) => Err(not_submitted(message)),
-            Ok(result) => result,
-            Err(_) => Err(not_submitted("no quorum has answered in time")),
-        }
+        self.leader.wait_until_current().await
     }
 
     /// The id that the session with this name has in the log.

@@ -101,10 +101,7 @@ pub(in crate::rsm) fn tally_check(
         awaited = membership.nodes();
         awaited.retain(|node| membership.is_voter(*node) && !reply_sums.contains_key(node));
     }
-    Some(Tally {
-        result: CheckResult { check, digest_format: DIGEST_FORMAT, replies, state, rows, _unused: Vec::new() },
-        awaited,
-    })
+    Some(Tally { result: CheckResult { check, digest_format: DIGEST_FORMAT, replies, state, rows }, awaited })
 }
 
 /// Whether no quorum can report digests for a check any more. A node that has installed a later snapshot has none.

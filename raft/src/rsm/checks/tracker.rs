@@ -37,9 +37,6 @@ pub(in crate::rsm) struct DigestTracker {
     pub(in crate::rsm) confirmed_check: Index,
     /// How many values the state had when it was last hashed.
     pub(in crate::rsm) state_values: Option<u64>,
-    /// The digest of format 1: the CRC-32 of the text of all replies. Snapshots keep it while everything has version 1,
-    /// because the first release continues it.
-    pub(in crate::rsm) first_format_crc: u32,
     /// The state when it was last hashed.
     pub(in crate::rsm) hashed_state: Option<HashedState>,
     /// The last check that has ended; 0 if none has.

@@ -59,14 +59,6 @@ struct EventsHeader {
     dates: bool,
 }
 
-/// How a snapshot holds the events.
-#[derive(Clone, Copy)]
-pub(in crate::rsm) struct SavedEvents {
-    /// The index of the snapshot.
-    pub(in crate::rsm) index: Index,
-    pub(in crate::rsm) has_dates: bool,
-}
-
 /// A timer or a task, as a snapshot holds it.
 pub(in crate::rsm) enum SavedCall {
     Timer { queue: Queue, due_ms: u64, key: String, call: String },
@@ -81,9 +73,9 @@ pub(in crate::rsm) struct SavedEffects {
 }
 
 impl Effects {
-    /// Captures the timers for a snapshot, and the events too if `saved_events` is given. Returns the header that
-    /// counts them, and a reader of their records, which later commands do not change.
-    pub(in crate::rsm) fn save(&self, saved_events: Option<SavedEvents>) -> (EffectsHeader, impl Read + Send + use<>) {
+    /// Captures the timers for a snapshot, and the events too if it gets the index of the snapshot. Returns the
+    /// header that counts them, and a reader of their records, which later commands do not change.
+    pub(in crate::rsm) fn save(&self, events_index: Option<Index>) -> (EffectsHeader, impl Read + Send + use<>) {
         let locked_timers = self.0.timers.lock();
         let timers = rules::snapshots::saved_timers(&*locked_timers);
         let captured_tasks = rules::snapshots::saved_tasks(timers.tasks.iter().cloned().collect());
@@ -98,9 +90,9 @@ impl Effects {
         // This clones only `Arc`s, queue after queue, which is the order of the records.
         let captured_timers: Vec<_> = timers.iter().cloned().collect();
         let mut streams = BTreeMap::new();
-        if let Some(saved) = saved_events {
+        if let Some(index) = events_index {
             let events = self.0.events.lock().clone();
-            header.events = Some(EventsHeader::new(&events, saved));
+            header.events = Some(EventsHeader::new(&events, index));
             streams = events.streams;
         }
         let timer_records =
@@ -108,8 +100,7 @@ impl Effects {
         let task_records = captured_tasks
             .into_iter()
             .map(|task| encode_record(0, &serde_json::to_string(&*task).expect("it has string keys"), &task.call));
-        let has_dates = saved_events.is_some_and(|saved| saved.has_dates);
-        let event_records = streams.into_iter().flat_map(move |(name, stream)| encode_items(name, stream, has_dates));
+        let event_records = streams.into_iter().flat_map(|(name, stream)| encode_items(name, stream));
         (header, RecordReader::new(timer_records.chain(task_records).chain(event_records)))
     }
 
@@ -130,13 +121,13 @@ impl Effects {
 }
 
 impl EventsHeader {
-    fn new(events: &Events, saved: SavedEvents) -> Self {
+    fn new(events: &Events, end: Index) -> Self {
         Self {
             // `since(0)` yields all items that a stream still has.
             items: events.streams.values().map(|stream| stream.since(0).len() as u64).sum(),
             beginning: events.beginning,
-            end: saved.index,
-            dates: saved.has_dates,
+            end,
+            dates: true,
             dropped: events.streams.iter().map(|(name, stream)| (name.clone(), stream.complete_after())).collect(),
         }
     }
@@ -150,10 +141,6 @@ impl EventsHeader {
 impl EffectsHeader {
     pub(in crate::rsm) fn is_empty(&self) -> bool {
         *self == Self::default()
-    }
-
-    pub(in crate::rsm) fn has_tasks(&self) -> bool {
-        self.tasks > 0
     }
 
     /// Reads the timers and events that this header counts, from the records that follow it.
@@ -282,7 +269,7 @@ fn write_head(out: &mut Vec<u8>, number: u64, name: &str, text_bytes: usize) {
 }
 
 /// The records of a stream's items, in pieces. One item may have many megabytes, and is never copied whole.
-fn encode_items(name: String, stream: EventLog<DateMs>, has_dates: bool) -> impl Iterator<Item = Vec<u8>> {
+fn encode_items(name: String, stream: EventLog<DateMs>) -> impl Iterator<Item = Vec<u8>> {
     // Revisions do not tell items apart: in a rerun, several timers may share one.
     let mut written_items = 0;
     let mut offset = 0;
@@ -290,9 +277,7 @@ fn encode_items(name: String, stream: EventLog<DateMs>, has_dates: bool) -> impl
         let mut piece = Vec::new();
         for (revision, date_ms, item) in stream.since(0).skip(written_items) {
             if offset == 0 {
-                if has_dates {
-                    piece.extend(date_ms.to_le_bytes());
-                }
+                piece.extend(date_ms.to_le_bytes());
                 write_head(&mut piece, revision, &name, item.len());
             }
             let end = item.len().min(offset + PIECE_BYTES);
@@ -391,7 +376,7 @@ mod tests {
         }
         effects.0.events.lock().add("jobs.events", 5, 1_000, &["7".repeat(2 * PIECE_BYTES), "8".to_owned()]);
         effects.0.events.lock().add("jobs.events", 6, 2_000, &["true".to_owned()]);
-        let (outline, mut records) = effects.save(Some(SavedEvents { index: 7, has_dates: true }));
+        let (outline, mut records) = effects.save(Some(7));
         let mut bytes = Vec::new();
         records.read_to_end(&mut bytes).unwrap();
         for (index, events) in [(7, effects.events_after("jobs.events", 0).ok()), (1 << 40, None)] {
@@ -414,21 +399,18 @@ mod tests {
         for number in 0..3 {
             effects.0.events.lock().add("jobs.events", 5, 1_000, &[number.to_string().repeat(PIECE_BYTES)]);
         }
-        let (header, mut records) = effects.save(Some(SavedEvents { index: 7, has_dates: true }));
+        let (header, mut records) = effects.save(Some(7));
         let (_, events) = header.read(&mut records).unwrap().events.unwrap();
         assert_eq!(events.streams["jobs.events"].since(0).len(), 3);
     }
 
     #[test]
-    fn events_keep_their_dates_unless_an_earlier_release_must_read_them() {
+    fn events_keep_their_dates() {
         let effects = Effects::default();
         effects.0.events.lock().add("jobs.events", 5, 1_000, &["7".to_owned()]);
-        for (has_dates, expected) in [(true, Some(1_000)), (false, None)] {
-            let (header, mut records) = effects.save(Some(SavedEvents { index: 7, has_dates }));
-            assert_eq!(serde_json::to_string(&header).unwrap().contains("dates"), has_dates);
-            let restored = Effects::default();
-            restored.restore(header.read(&mut records).unwrap(), 7);
-            assert_eq!(restored.read_events(|events| events.newest_before(9).next().unwrap().date_ms), expected);
-        }
+        let (header, mut records) = effects.save(Some(7));
+        let restored = Effects::default();
+        restored.restore(header.read(&mut records).unwrap(), 7);
+        assert_eq!(restored.read_events(|events| events.newest_before(9).next().unwrap().date_ms), Some(1_000));
     }
 }

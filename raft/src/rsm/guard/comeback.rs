@@ -29,7 +29,6 @@ mod tests {
             (&named, 1, Standing::Unchecked, false, true),
             (&Release::Unnamed, 2, Standing::Agrees, false, true),
             (&named, 2, Standing::Agrees, false, false),
-            (&Release::Earlier, 1, Standing::Agrees, false, false),
             (&named, 1, Standing::Disputed(Onset::BeforeBinary), false, false),
             (&named, 1, Standing::Agrees, true, false),
         ] {

@@ -42,10 +42,7 @@ impl<'a> Precedence<'a> {
             if release.includes(report) {
                 in_force.insert(*node);
             }
-            // A node of 0.1.5 says only that it is in doubt. That may be for a rollout that its own guard has stopped.
-            let is_earlier_in_doubt = *release == Release::Earlier && release.includes(report) && report.is_in_doubt;
-            let is_outvoted = *release != Release::Unnamed && report.standing == Some(NodeStanding::Outvoted);
-            if is_outvoted || is_earlier_in_doubt {
+            if *release != Release::Unnamed && report.standing == Some(NodeStanding::Outvoted) {
                 rejected.insert(*node);
             }
         }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::rsm::machine::version::RsmVersion;
 use crate::services::raft::{Index, Membership, NodeId, NodeReport};
 use crate::services::rsm::NodeStanding;
 
@@ -16,29 +15,17 @@ pub(in crate::rsm) type Binaries = BTreeSet<u64>;
 /// The release in force. Any other binary is *on trial*.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::rsm) enum Release {
-    /// The log has a version that cannot name binaries. Those of 0.1.5 and earlier are in force, whose reports have no
-    /// standing.
+    /// None is in force, because some voter has not reported since the cluster began, or since its log was raised.
     #[default]
-    Earlier,
-    /// None is in force, because some voter has not reported since the cluster began.
     Unnamed,
     Named(Arc<Binaries>),
 }
 
 impl Release {
-    /// `named` are the binaries in the last entry that has any.
-    pub(in crate::rsm) fn new(rsm: RsmVersion, named: Option<&Arc<Binaries>>) -> Self {
-        match named {
-            Some(binaries) => Self::Named(binaries.clone()),
-            None if rsm.names_binaries_in_force() => Self::Unnamed,
-            None => Self::Earlier,
-        }
-    }
-
-    /// Whether a binary of today's Traitwire is on trial.
+    /// Whether a binary is on trial.
     pub(in crate::rsm) fn is_on_trial(&self, binary: u64) -> bool {
         match self {
-            Self::Earlier | Self::Unnamed => true,
+            Self::Unnamed => true,
             Self::Named(binaries) => !binaries.contains(&binary),
         }
     }
@@ -50,10 +37,7 @@ impl Release {
 
     /// Whether the node of a report is in force.
     pub(in crate::rsm) fn includes(&self, report: &NodeReport) -> bool {
-        match self {
-            Self::Earlier => report.standing.is_none(),
-            Self::Unnamed | Self::Named(_) => report.binary.is_some_and(|binary| !self.is_on_trial(binary)),
-        }
+        report.binary.is_some_and(|binary| !self.is_on_trial(binary))
     }
 
     /// Whether the node of a report is on trial, and has been outvoted under that binary. Such a node has stopped its
@@ -74,7 +58,6 @@ impl Release {
             let report = reports.get(&node)?;
             let has_passed = matches!(report.standing, Some(NodeStanding::Agrees | NodeStanding::DifferedBefore));
             let allows_it = match self {
-                Self::Earlier => false,
                 Self::Unnamed => true,
                 Self::Named(_) => has_passed && !self.includes(report),
             };
@@ -136,8 +119,7 @@ mod tests {
     fn the_next_binaries_follow_once_every_voter_has_passed_with_one() {
         let first = Release::Named(Arc::new([1].into()));
         for (release, nodes, expected) in [
-            (&Release::Earlier, "2 2 2", &[][..]),
-            (&Release::Unnamed, "1u 1u -", &[]),
+            (&Release::Unnamed, "1u 1u -", &[][..]),
             (&Release::Unnamed, "1u 2u 1u", &[1, 2]),
             (&first, "1 2 2", &[]),
             (&first, "- 2 2", &[]),

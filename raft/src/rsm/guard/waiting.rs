@@ -137,12 +137,4 @@ mod tests {
             assert_eq!(is_last_in_force(&in_force(), own, &reports), expected, "{own}, {others:?}");
         }
     }
-
-    #[test]
-    fn below_version_7_a_node_without_a_standing_takes_over_first() {
-        let mut earlier = report(2, 7);
-        earlier.standing = None;
-        assert_eq!(Successor::new(&Release::Earlier, &earlier), Successor::InForce);
-        assert_eq!(Successor::new(&Release::Earlier, &report(1, 7)), Successor::OnTrial);
-    }
 }

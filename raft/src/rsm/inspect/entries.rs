@@ -76,11 +76,8 @@ impl EntryDescription {
 
     /// Shows a decision that pauses or resumes as the operator's call. It is empty for any other.
     fn of_pause(decision: Decision) -> Self {
-        let (methods, reason, caller) = match decision {
-            Decision::Pause { method, reason, .. } => (vec![method], reason, None),
-            Decision::Hold { methods, reason, by } => (methods.into_keys().collect(), reason, by),
-            _ => return Self::default(),
-        };
+        let Decision::Hold { methods, reason, by: caller, .. } = decision else { return Self::default() };
+        let methods = Vec::from_iter(methods.into_keys());
         let arguments = json!({ "methods": methods, "reason": reason }).to_string();
         Self { caller, method: Some(PAUSE_METHOD.to_owned()), arguments: Some(arguments), ..Self::default() }
     }
@@ -107,8 +104,8 @@ fn name_of(decision: &Decision) -> &'static str {
         Decision::InForce { .. } => "set_binaries_in_force",
         Decision::DropKeys { .. } => "drop_keys",
         Decision::Attempts(_) => "end_attempts",
-        Decision::Pause { reason: Some(_), .. } | Decision::Hold { reason: Some(_), .. } => "pause_command",
-        Decision::Pause { reason: None, .. } | Decision::Hold { reason: None, .. } => "resume_command",
+        Decision::Hold { reason: Some(_), .. } => "pause_command",
+        Decision::Hold { reason: None, .. } => "resume_command",
     }
 }
 

@@ -80,7 +80,7 @@ fn kind_of(decision: &Decision) -> Kind {
         Decision::EndCheck(result) => Kind::Dispute(result.check),
         Decision::Ran { index } => Kind::Ran(*index),
         Decision::InForce { .. } => Kind::InForce,
-        Decision::Pause { .. } | Decision::Hold { .. } => Kind::Pause,
+        Decision::Hold { .. } => Kind::Pause,
         Decision::Attempts(_) => Kind::Attempts,
         _ => Kind::Other,
     }

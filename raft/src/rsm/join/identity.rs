@@ -1,13 +1,13 @@
 //! Decides which node a data directory belongs to when it is opened, from its content and from how the node is started.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::bootstrap::ids;
 use crate::core::Restored;
 use crate::rsm::config::NodeConfig;
 use crate::rsm::error::OpenError;
-use crate::services::raft::{Incarnation, Membership, NodeId};
+use crate::rsm::legacy;
+use crate::services::raft::{Incarnation, Membership};
 use crate::storage::{Disk, IdentityFile, NodeIdentity, Standing};
 
 /// Reads the identity file of a directory, before anything in it is changed. `None` if there is no such file.
@@ -48,13 +48,7 @@ pub(in crate::rsm) fn settle(
         // it was lost.
         identity.standing = Standing::Member;
     } else {
-        // Only an earlier version leaves a log without an identity file.
-        // Its log does not name the members, so the identity file lists them until it does.
-        identity.static_members = members_of_earlier_version(config, restored)?;
-        identity.standing = Standing::Member;
-        let incarnation = identity.incarnation;
-        let members = ids(identity.static_members.keys());
-        tracing::info!(id, %incarnation, members, "added an identity to this data directory from an earlier version");
+        legacy::identity::adopt(&mut identity, config, restored.voted_for, membership(restored))?;
     }
     if config.bootstrap && !is_empty(restored) {
         tracing::warn!(id, "ignored --bootstrap: the node has data, so its cluster was bootstrapped before");
@@ -106,23 +100,6 @@ pub(in crate::rsm) fn is_empty(restored: &Restored) -> bool {
 pub(in crate::rsm) fn membership(restored: &Restored) -> Option<&Membership> {
     let in_log = restored.memberships().next_back().map(|(_, membership)| membership);
     in_log.or_else(|| restored.snapshot.as_ref().map(|snapshot| &*snapshot.membership))
-}
-
-/// The members of a cluster of an earlier version, whose log does not name them, each with its URL. They are those of
-/// `--peers`, or else this node alone. Fails if `--peers` is missing although the log shows another node.
-fn members_of_earlier_version(config: &NodeConfig, restored: &Restored) -> Result<BTreeMap<NodeId, String>, OpenError> {
-    if !config.peers.is_empty() {
-        return Ok(config.peers.clone());
-    }
-    // Without `--peers` it is a cluster of one, unless the directory shows that there was another node.
-    let is_other = |node: &NodeId| *node != config.id;
-    let voted_for_other = restored.voted_for.filter(is_other);
-    let other_member = membership(restored).and_then(|membership| membership.nodes().into_iter().find(is_other));
-    match voted_for_other.or(other_member) {
-        // Alone it would become the leader with the log of another cluster.
-        Some(other) => Err(OpenError::NeedsPeers { path: config.data.clone(), id: config.id, other }),
-        None => Ok([(config.id, config.url.clone().unwrap_or_default())].into()),
-    }
 }
 
 /// Warns if the nodes of the command line differ from the membership, which is decisive.

@@ -102,8 +102,7 @@ impl LeaderTasks {
             snapshot_needs_check: summary.snapshots.needs.check,
             log_needs_state_check: summary.snapshots.needs.state_check,
         };
-        // Checks begin only once the cluster's version of `rsm` has them.
-        if summary.state.versions.rsm().checks_consistency() && is_check_due(&inputs) {
+        if self.status.is_current() && is_check_due(&inputs) {
             return Some(Decision::BeginCheck { with_state: includes_state(&inputs) });
         }
         // A panic of a command, or a snapshot that waits, ends this pause early.
@@ -126,12 +125,8 @@ impl LeaderTasks {
             if history.open.is_none() && checks.panicked.is_none() {
                 break;
             }
-            // A member whose binary or transport has no reports (`unable`) counts as agreeing with this node, or it
-            // would hold up all snapshots.
-            let mut reports = poll.reports().clone();
+            let reports = poll.reports().clone();
             self.note_requests(&reports);
-            let own = reports[&self.raft.id()].clone();
-            reports.extend(poll.unable().iter().map(|node| (*node, own.clone())));
 
             // A panic comes first, since a node that has panicked never reaches a later check. Those up to
             // `settled_index` are decided already.
@@ -139,7 +134,7 @@ impl LeaderTasks {
                 return Some(decision);
             }
             if let Some(check) = history.open {
-                let release = self.deciding_release();
+                let release = self.status.release();
                 let voters = waiting::OpenCheck {
                     index: check.index,
                     reports: &reports,
@@ -175,11 +170,6 @@ impl LeaderTasks {
             }
         }
         None
-    }
-
-    /// The release that has precedence in a check. None has if the members cannot read such a result.
-    fn deciding_release(&self) -> Release {
-        if self.status.rsm_version().upholds_nodes_in_force() { self.status.release() } else { Release::Unnamed }
     }
 
     /// The result of a check so far. `None` until a quorum has reported its digests.

@@ -34,8 +34,7 @@ impl LeaderTasks {
                 continue;
             }
             let has_replies = self.status.summary().state.reply_bytes > 0;
-            // The decision needs a version of `rsm` in which all nodes know it.
-            if has_replies && self.status.rsm_version().expires_replies() {
+            if has_replies {
                 // If this fails, the next round covers these sessions too.
                 let _ = self.decide(term, Decision::ExpireReplies { index: last_round_index }).await;
             }

@@ -16,10 +16,6 @@ impl LeaderTasks {
     /// Writes the limits into the log whenever they change. Never returns.
     pub(super) async fn update_limits(&self, term: Term) {
         loop {
-            if !self.status.rsm_version().has_limits_in_log() {
-                sleep(RETRY_PAUSE).await;
-                continue;
-            }
             let reports = self.reports().await;
             let member_count = self.raft.membership().borrow().membership.nodes().len();
             let in_log = self.status.summary().state.limits;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-use traitwire::{Code, RpcError, RpcResult};
+use traitwire::{RpcError, RpcResult};
 
 use crate::RaftHandle;
 use crate::rsm::status::reporter::Reporter;
@@ -30,8 +30,6 @@ pub(super) struct ReportPoll<'a> {
     reporter: &'a Reporter,
     answers: mpsc::Receiver<MemberAnswer>,
     reports: BTreeMap<NodeId, NodeReport>,
-    /// The members whose binary or transport has no reports.
-    unable: BTreeSet<NodeId>,
     /// The members whose first call has not ended.
     awaited: BTreeSet<NodeId>,
     /// The members whose last call has failed.
@@ -56,7 +54,6 @@ impl<'a> ReportPoll<'a> {
             reporter,
             answers,
             reports: BTreeMap::new(),
-            unable: BTreeSet::new(),
             awaited: others,
             failed: BTreeSet::new(),
             _calls: calls,
@@ -73,11 +70,8 @@ impl<'a> ReportPoll<'a> {
                 self.failed.remove(&node);
                 self.reports.insert(node, report);
             }
-            Err(error) => {
+            Err(_) => {
                 self.failed.insert(node);
-                if error.code() == Code::Unimplemented {
-                    self.unable.insert(node);
-                }
             }
         }
     }
@@ -98,11 +92,6 @@ impl<'a> ReportPoll<'a> {
     pub(super) fn reports(&mut self) -> &BTreeMap<NodeId, NodeReport> {
         self.reports.insert(self.own_id, self.reporter.report());
         &self.reports
-    }
-
-    /// The members whose binary or transport has no reports.
-    pub(super) fn unable(&self) -> &BTreeSet<NodeId> {
-        &self.unable
     }
 
     /// Whether the last call to a member has failed.

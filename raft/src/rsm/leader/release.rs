@@ -5,7 +5,6 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::{LeaderTasks, REPORT_WAIT};
-use crate::rsm::guard::release::Release;
 use crate::rsm::guard::waiting::is_last_in_force;
 use crate::rsm::log::decision::Decision;
 use crate::services::raft::Term;
@@ -22,15 +21,13 @@ impl LeaderTasks {
             if !release.is_on_trial(self.status.binary) {
                 return;
             }
-            if release != Release::Earlier {
-                let reports = self.reports().await;
-                let membership = self.raft.membership().borrow().membership.clone();
-                if let Some(binaries) = release.next(&reports, &membership)
-                    && let Ok(index) = self.decide(term, Decision::InForce { binaries }).await
-                {
-                    // This fails only if the node stops.
-                    self.status.applied.reach(index).await;
-                }
+            let reports = self.reports().await;
+            let membership = self.raft.membership().borrow().membership.clone();
+            if let Some(binaries) = release.next(&reports, &membership)
+                && let Ok(index) = self.decide(term, Decision::InForce { binaries }).await
+            {
+                // This fails only if the node stops.
+                self.status.applied.reach(index).await;
             }
             sleep(INTERVAL).await;
         }

@@ -51,7 +51,7 @@ impl TaskLog for TermLog {
         let LeaderTasks { raft, state, handles, status, .. } = &*self.leader;
         // Until then, the rollout that has brought the task may be taken back, and with it the command.
         let is_known = |name| handles.commands.has(name) == Some(true);
-        let do_all_know = status.rsm_version().runs_tasks() && task.names().all(is_known);
+        let do_all_know = task.names().all(is_known);
         let has_room = raft.status().disk != DiskSpace::Full && !self.leader.would_take_room_of_deleting();
         if !do_all_know || !has_room {
             return;

@@ -84,8 +84,7 @@ impl LeaderTasks {
     /// Writes an entry for each due timer, up to `BATCH_MAX`, or else one that only records the time. Waits until they
     /// are applied. Returns false if they could not be written, or the node has stopped.
     async fn write_timers(&self, now_ms: u64) -> bool {
-        // Such entries need a version of `rsm` in which all nodes know them.
-        if !self.status.rsm_version().runs_timers() || !rules::effects::leader_runs_timers(&self.raft) {
+        if !rules::effects::leader_runs_timers(&self.raft) {
             return false;
         }
         let effects = &self.handles.effects;

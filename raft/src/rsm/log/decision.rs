@@ -1,29 +1,22 @@
-//! The entries that a leader writes on its own, from version 2 of `rsm` on.
+//! The entries that a leader writes on its own.
 //!
-//! An entry is `{"format":2,"term":7,"at":1500,"decision":{…}}`. It counts only if it is in the log with that term: the
-//! leader knew the whole log before it, and nobody else has written since. From version 7 on, each has format 7 and a
-//! [nonce](super::nonce).
+//! An entry is `{"format":7,"term":3,"at":1500,"nonce":…,"decision":{…}}`. It counts only if it is in the log with that
+//! term: the leader knew the whole log before it, and nobody else has written since.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use crate::rsm::effects::EndedAttempt;
+use crate::rsm::legacy;
 use crate::rsm::machine::digest::Sums;
 use crate::rsm::machine::parts::Layout;
 use crate::services::raft::{Command, Entry, Index, MemoryLimits, NodeId, Payload, SnapshotBytes, Term};
 
-/// How the text of a decision begins. Each has the lowest format that knows its kind, so that an older release can read
-/// as many as possible. Commands have the formats 4 and 5 too, but no `term`.
-const PREFIX: &str = r#"{"format":"#;
-const AFTER_PREFIX: [&str; 5] = ["2,", r#"4,"term":"#, r#"5,"term":"#, r#"6,"term":"#, r#"7,"term":"#];
+const FORMAT: u32 = 7;
 
-const NONCE_FORMAT: u32 = 7;
-
-/// A release that knows only format 1 skips an entry that it cannot read, but exits at a command that it cannot read.
-/// It must not continue past a raised version, so such an entry ends like this. No type accepts the number.
-const STOPS_FORMAT_1: &str =
-    r#","id":0,"action":{"run":{"command":{"the log has format 2, and this program reads format 1":1e999}}}}"#;
+/// How the text of a decision begins.
+const PREFIX: &str = r#"{"format":7,"term":"#;
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -32,6 +25,7 @@ struct Envelope {
     term: Term,
     /// The log time, in milliseconds.
     at: u64,
+    /// See [`super::nonce`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     nonce: Option<u64>,
     decision: Decision,
@@ -41,13 +35,13 @@ struct Envelope {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub(in crate::rsm) enum Decision {
-    /// A new cluster begins with these versions.
+    /// A new cluster begins with these versions, and with an initial state that cannot be saved.
     Begin(BTreeMap<String, u32>),
-    /// All members know the next version of a service.
+    /// All members know the next version of a service, of a table or of `rsm`.
     Raise {
         service: String,
         to: u32,
-        /// The binaries that they run, if the upgrade method may be aborted. Only format 6 has this.
+        /// The binaries that they run, if the upgrade method may be aborted.
         #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
         binaries: BTreeSet<u64>,
     },
@@ -84,9 +78,6 @@ pub(in crate::rsm) enum Decision {
     Limits(MemoryLimits),
     /// The idempotency keys of this caller, or of all without a name, are forgotten.
     DropKeys { caller: Option<String> },
-    /// This command is refused from now on, under all its names. Without a reason, it runs again. From version 7 of
-    /// `rsm` on, leaders write `Hold`.
-    Pause { method: String, aliases: Vec<String>, reason: Option<String> },
     /// These methods are paused from now on: commands are refused, and timers and tasks wait. Without a reason, they
     /// run again.
     Hold {
@@ -95,6 +86,9 @@ pub(in crate::rsm) enum Decision {
         /// The name of the operator, in a cluster that knows its callers.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         by: Option<String>,
+        /// Only a pause from an old log lets timers run.
+        #[serde(default, skip_serializing)]
+        spares_timers: bool,
     },
     /// These binaries are in force from now on, and all others on trial.
     InForce { binaries: BTreeSet<u64> },
@@ -126,12 +120,9 @@ pub(in crate::rsm) struct CheckResult {
     /// `None` if the check did not include the states, or no quorum has reported one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::rsm) state: Option<Comparison>,
-    /// The changes to the rows of tables. `None` if no quorum has reported any. Only format 5 has this.
+    /// The changes to the rows of tables. `None` if no quorum has reported any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::rsm) rows: Option<Comparison>,
-    /// Release 0.1.5 has listed nodes here, for its next leader.
-    #[serde(default, rename = "seniors", skip_serializing)]
-    pub(in crate::rsm) _unused: Vec<NodeId>,
 }
 
 /// What the digests of the nodes say about replies, or about states.
@@ -144,7 +135,7 @@ pub(in crate::rsm) enum Comparison {
     Disputed {
         field: String,
         /// The replies of the nodes in force, if only nodes on trial have others. It is empty if only outvoted nodes
-        /// have reported. Only format 6 has this.
+        /// have reported.
         #[serde(default, rename = "older", skip_serializing_if = "Option::is_none")]
         upheld: Option<Sums>,
     },
@@ -153,60 +144,19 @@ pub(in crate::rsm) enum Comparison {
 impl Decision {
     /// The entry of a leader in `term`, at the log time `at`.
     pub(in crate::rsm) fn encode(self, term: Term, at: u64, nonce: Option<u64>) -> Command {
-        let sets_versions = matches!(self, Self::Begin(_) | Self::Bootstrap { .. } | Self::Raise { .. });
-        let format = if nonce.is_some() { NONCE_FORMAT } else { self.lowest_format() };
-        let envelope = Envelope { format, term, at, nonce, decision: self };
-        let mut json = serde_json::to_string(&envelope).expect("it has string keys and no other way to fail");
-        // A node of the first release must not continue past new versions. It skips an entry that it cannot read, but
-        // exits at a command that it cannot read. So the suffix adds such a command.
-        if sets_versions {
-            // The suffix replaces the closing brace.
-            json.pop();
-            json.push_str(STOPS_FORMAT_1);
-        }
-        Command::from_json(json).expect("both parts are JSON")
-    }
-
-    /// The first format of entries that has this kind of decision.
-    fn lowest_format(&self) -> u32 {
-        match self {
-            Self::InForce { .. } | Self::Hold { .. } | Self::Attempts(_) => 7,
-            Self::Bootstrap { in_force: Some(_), .. } => 7,
-            Self::Raise { binaries, .. } if !binaries.is_empty() => 6,
-            Self::EndCheck(CheckResult { replies: Comparison::Disputed { upheld: Some(_), .. }, .. }) => 6,
-            Self::Pause { .. } => 6,
-            Self::Begin(_)
-            | Self::Raise { .. }
-            | Self::BeginCheck { .. }
-            | Self::EndCheck(CheckResult { rows: None, .. })
-            | Self::Abort { .. }
-            | Self::Ran { .. } => 2,
-            Self::Bootstrap { limits: None, .. }
-            | Self::ExpireReplies { .. }
-            | Self::FreeKeys
-            | Self::RetryTimers
-            | Self::ResetDate { .. } => 4,
-            Self::Bootstrap { limits: Some(_), .. }
-            | Self::EndCheck(CheckResult { rows: Some(_), .. })
-            | Self::Limits(_)
-            | Self::DropKeys { .. } => 5,
-        }
+        let envelope = Envelope { format: FORMAT, term, at, nonce, decision: self };
+        Command::new(&envelope).expect("it has string keys and no other way to fail")
     }
 
     /// Whether an entry begins like a decision. This is asked of every entry, so it parses nothing.
     pub(in crate::rsm) fn is_in(command: &Command) -> bool {
-        let Some(rest) = command.json().strip_prefix(PREFIX) else { return false };
-        AFTER_PREFIX.iter().any(|start| rest.starts_with(start))
+        command.json().starts_with(PREFIX) || legacy::read::is_old_decision(command.json())
     }
 
     /// Reads an entry that is in the log with this term. Returns the decision and its log time, or `None` if it was
     /// written for another term, and so does not count.
     pub(in crate::rsm) fn read(command: &Command, term: Term) -> serde_json::Result<Option<(Self, u64)>> {
-        let envelope: Envelope = match command.json().strip_suffix(STOPS_FORMAT_1) {
-            // An entry that sets versions has that suffix in place of its closing brace, which is put back here.
-            Some(unclosed) => serde_json::from_str(&format!("{unclosed}}}"))?,
-            None => serde_json::from_str(command.json())?,
-        };
+        let envelope: Envelope = serde_json::from_str(&legacy::read::decision(command.json())?)?;
         if envelope.term != term {
             return Ok(None);
         }
@@ -244,7 +194,6 @@ impl Decision {
             | Self::ResetDate { .. }
             | Self::Limits(_)
             | Self::DropKeys { .. }
-            | Self::Pause { .. }
             | Self::Hold { .. }
             | Self::InForce { .. }
             | Self::Attempts(_) => None,
@@ -254,7 +203,6 @@ impl Decision {
 
 #[cfg(test)]
 mod tests {
-    use super::super::entry::{self, Action};
     use super::*;
     use crate::rsm::effects::TaskNumber;
     use crate::rsm::machine::task::Verdict;
@@ -277,7 +225,7 @@ mod tests {
     #[test]
     fn decisions_keep_their_stored_names() {
         let replies = Comparison::Disputed { field: "a".into(), upheld: None };
-        let result = CheckResult { check: 5, digest_format: 2, replies, state: None, rows: None, _unused: Vec::new() };
+        let result = CheckResult { check: 5, digest_format: 2, replies, state: None, rows: None };
         for (decision, stored) in [
             (Decision::BeginCheck { with_state: true }, r#"{"mark":{"with_state":true}}"#),
             (Decision::EndCheck(result), r#"{"verdict":{"mark":5,"digests":2,"replies":{"disputed":{"field":"a"}}}}"#),
@@ -302,15 +250,5 @@ mod tests {
         ] {
             assert_eq!(serde_json::to_string(&decision).unwrap(), stored);
         }
-    }
-
-    #[test]
-    fn to_a_reader_of_format_1_a_raise_is_a_command_that_nobody_understands() {
-        let entry = Decision::Begin([("rsm".to_owned(), 2)].into()).encode(1, 0, None);
-        let entry::Entry { action: Action::Run { command, .. }, .. } = serde_json::from_str(entry.json()).unwrap()
-        else {
-            panic!("{entry:?} would be skipped");
-        };
-        assert!(serde_json::from_str::<serde_json::Value>(command.get()).is_err());
     }
 }

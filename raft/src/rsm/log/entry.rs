@@ -74,7 +74,7 @@ pub(in crate::rsm) enum Action<'a> {
     OpenSession,
     /// States that every voter understands these commands.
     KnowCommands(Vec<String>),
-    /// The consistency check of earlier releases. Its digests have format 1, and are not compared.
+    /// Only old logs have this. Its digest has format 1 and is not compared, so it only records the log time.
     Compare {
         index: Index,
         digest: u32,
@@ -86,8 +86,7 @@ pub(in crate::rsm) enum Action<'a> {
 impl<'a> Entry<'a> {
     /// Reads an entry. `None` if the text is not an entry at all: another user of the log has written it.
     ///
-    /// `is_strict` is false until `rsm` has version 2. Then an entry that cannot be read also gives `None`, and unknown
-    /// fields are ignored, as by the earlier releases that may share the log.
+    /// Without `is_strict`, an entry that cannot be read also gives `None`, and unknown fields are ignored.
     ///
     /// # Errors
     /// If the entry has a newer format, or if it is read strictly and has anything that this release does not know.
@@ -130,7 +129,7 @@ impl Stamp<'_> {
     /// Writes an entry up to the value of its action, such as `{"id":7,"at":1500,"action":`.
     ///
     /// `action_format` is the format that the action needs. The entry gets the lowest format that holds both the action
-    /// and the stamp, so that earlier releases can read as many entries as possible.
+    /// and the stamp. For a plain command, that is also the shortest text.
     fn write(self, id: u64, action_format: u32, text: &mut String) -> fmt::Result {
         let Self { at, wall, by } = self;
         // Format 1 has no number. A timer, a date or a caller needs format 3, and an idempotency key needs format 4.

@@ -34,7 +34,7 @@ impl Nonce {
     }
 }
 
-/// The id of a command or a timer, or the `nonce` that a decision has from version 7 of `rsm` on.
+/// The id of a command or a timer, or the `nonce` of a decision, if it has one.
 pub(crate) fn nonce_value(entry: &Entry) -> Option<u64> {
     let Payload::Command(command) = &entry.payload else { return None };
     if let Some(run) = RunEntry::recognize(command) {

@@ -1,7 +1,6 @@
 //! The snapshot of a state that implements serde's traits, and the values of rows.
 //!
-//! From Traitwire's own version 2 on, nodes write CBOR. `Snapshot::snapshot` gives JSON if that holds the state
-//! exactly, which takes several copies of the state to find out.
+//! It is written as CBOR. JSON is read too, since the first releases and recorded histories have it.
 //!
 //! JSON has no infinities and no keys but strings, and confuses `Some(None)` with `None`. The CBOR (RFC 8949) begins
 //! with [`MAGIC`] and has the structure that the JSON would have, with three additions:
@@ -24,9 +23,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use self::survey::Survey;
-use self::write::Written;
-use crate::rows::serde_context;
-use crate::rsm::Digest;
 
 /// The deepest nesting in a state: four times what a caller can send. Reading it fits the stack of any thread.
 const DEPTH_MAX: usize = 512;
@@ -96,29 +92,15 @@ impl From<Error> for io::Error {
     }
 }
 
-/// The snapshot of a state, as JSON if that holds it exactly, and otherwise as CBOR.
-///
-/// Only the CBOR is written now. The choice is left to the first read, so that commands need not wait for it. That read
-/// fails if the state could not be restored.
-pub(in crate::rsm) fn save<T: Serialize + DeserializeOwned + 'static>(state: &T) -> impl Read + Send + 'static {
-    // The result is the CBOR, or an error that is kept for the first read.
-    match write::write(state) {
-        // A state with stored tables stays CBOR. Choosing a format decodes the state, and the references that stand for
-        // its tables can be decoded only during a restore.
-        Ok(written) if serde_context::has_frozen_tables() => JsonOrCbor::Chosen(io::Cursor::new(written.cbor)),
-        written => JsonOrCbor::Undecided { written, choose: choose_format::<T> },
-    }
-}
-
 /// The snapshot of a state as CBOR. It is the only copy, and its memory is freed while it is read.
-pub(in crate::rsm) fn save_cbor<T: Serialize>(state: &T) -> impl Read + Send + 'static {
+pub(in crate::rsm) fn save<T: Serialize>(state: &T) -> impl Read + Send + 'static {
     Draining::new(write::write(state))
 }
 
 /// The value of a row, or a state at a savepoint, as CBOR without [`MAGIC`].
 pub(crate) fn save_row<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
     const USUAL_BYTES: usize = 256;
-    Ok(write::write_after(Vec::with_capacity(USUAL_BYTES), value)?.cbor)
+    Ok(write::write_after(Vec::with_capacity(USUAL_BYTES), value)?)
 }
 
 /// The inverse of [`save_row`].
@@ -135,8 +117,7 @@ struct Draining {
 }
 
 impl Draining {
-    fn new(written: Result<Written, Error>) -> Self {
-        let mut bytes = written.map(|written| written.cbor);
+    fn new(mut bytes: Result<Vec<u8>, Error>) -> Self {
         if let Ok(bytes) = &mut bytes {
             bytes.shrink_to_fit();
         }
@@ -163,33 +144,6 @@ impl Read for Draining {
         if bytes.capacity() - remaining > remaining / SLACK_DIVISOR {
             bytes.shrink_to_fit();
         }
-        Ok(count)
-    }
-}
-
-/// A snapshot for releases that know only JSON. Reading it fails if some part of it is CBOR.
-pub(in crate::rsm) struct WithoutCbor<R> {
-    snapshot: R,
-    /// The last bytes that were read, because `MAGIC` may span several reads.
-    recent: Vec<u8>,
-}
-
-impl<R> WithoutCbor<R> {
-    pub(in crate::rsm) fn new(snapshot: R) -> Self {
-        Self { snapshot, recent: Vec::new() }
-    }
-}
-
-impl<R: Read> Read for WithoutCbor<R> {
-    /// Passes the bytes on, and fails if they contain `MAGIC`, with which CBOR begins. It may be anywhere, because the
-    /// state does not come first in a snapshot.
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.snapshot.read(buffer)?;
-        self.recent.extend_from_slice(&buffer[..count]);
-        if memchr::memmem::find(&self.recent, &MAGIC).is_some() {
-            return Err(io::Error::other("JSON cannot hold the state, and CBOR must wait until `rsm` has version 2"));
-        }
-        self.recent.drain(..self.recent.len().saturating_sub(MAGIC.len()));
         Ok(count)
     }
 }
@@ -274,61 +228,6 @@ fn json_depth(json: &[u8]) -> usize {
         }
     }
     deepest
-}
-
-/// A snapshot whose format is chosen by its first read.
-enum JsonOrCbor {
-    Undecided {
-        written: Result<Written, Error>,
-        /// [`choose_format`] for the type of the state.
-        choose: fn(Written) -> io::Result<Vec<u8>>,
-    },
-    Chosen(io::Cursor<Vec<u8>>),
-    /// The first read has returned an error.
-    Failed,
-}
-
-impl Read for JsonOrCbor {
-    /// Yields the next bytes of the snapshot. The first call lets `choose` turn the written CBOR into JSON, if that
-    /// holds the state exactly. If the first call fails, all later ones do.
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        // An early return leaves `Failed` behind.
-        let mut bytes = match std::mem::replace(self, Self::Failed) {
-            Self::Undecided { written, choose } => io::Cursor::new(choose(written?)?),
-            Self::Chosen(bytes) => bytes,
-            Self::Failed => return Err(io::ErrorKind::InvalidData.into()),
-        };
-        let count = bytes.read(buffer);
-        *self = Self::Chosen(bytes);
-        count
-    }
-}
-
-/// Returns the state as JSON if the same state can be read from that, and otherwise the CBOR. Fails if not even the
-/// CBOR can be read.
-///
-/// Only reading the JSON shows whether it is exact, because some types misread their own: a flattened map with numbers
-/// as keys fails, and an untagged key turns from a number into a string.
-fn choose_format<T: Serialize + DeserializeOwned>(Written { cbor, fits_json }: Written) -> io::Result<Vec<u8>> {
-    let state: T = read::read(&cbor[MAGIC.len()..])
-        .map_err(|error| Error(format!("the state does not come back from its snapshot: {error}").into()))?;
-    // The writer has met something that JSON cannot hold, such as an infinity.
-    if !fits_json {
-        return Ok(cbor);
-    }
-    let Ok(json) = serde_json::to_vec(&state) else { return Ok(cbor) };
-    let expected = into_digest(state);
-    let Ok(state_from_json) = from_json::<T>(&json) else { return Ok(cbor) };
-    // States cannot be compared directly, so their digests are. `difference` names a field in which those differ.
-    let is_exact = into_digest(state_from_json).difference(&expected).is_none();
-    Ok(if is_exact { json } else { cbor })
-}
-
-/// The digest of a state. The state is dropped, so that only one decoded copy exists at a time.
-fn into_digest<T: Serialize>(state: T) -> Digest {
-    let mut digest = Digest::default();
-    digest.add("state", &state);
-    digest
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use super::task_id::TakenIds;
 use super::timer_turn::TimerTurn;
 use super::version::Versions;
 use crate::access::caller_name;
+use crate::rsm::legacy::rules::ReplayRules;
 use crate::rules;
 use crate::services::raft::Index;
 
@@ -44,12 +45,7 @@ pub struct ApplyContext {
     running_timer: Option<Box<str>>,
     /// Set while a timer runs, if that must not starve the others.
     timer_turn: Option<TimerTurn>,
-    /// Whether a timer whose arguments cannot be read back makes its command panic.
-    refuses_unreadable_timers: bool,
-    /// Whether a timer stores an argument that is `None` although its parameter has another default.
-    keeps_none_in_timers: bool,
-    /// Whether an atomic command is undone if its reply is an `Err`.
-    undoes_err_replies: bool,
+    rules: &'static ReplayRules,
     /// Whether a timer runs under a savepoint, so that its panic needs no rebuild.
     undoes_panic: bool,
     /// `None` while the state has never had a task.
@@ -141,9 +137,7 @@ impl ApplyContext {
             lag_ms: 0,
             running_timer: None,
             timer_turn: None,
-            refuses_unreadable_timers: true,
-            keeps_none_in_timers: true,
-            undoes_err_replies: true,
+            rules: ReplayRules::TODAY,
             undoes_panic: false,
             taken_ids: None,
             has_read_time: Cell::new(false),
@@ -379,10 +373,10 @@ impl ApplyContext {
         self.record(Effect::Set { key: key.clone(), due_ms, call }, method, &(key, due_ms));
     }
 
-    /// Records a timer for a date, in milliseconds since 1970. Until all nodes know such timers, or without a log, it
+    /// Records a timer for a date, in milliseconds since 1970. In an old log, or without a log, it
     /// records an ordinary timer instead, for the log time at which that date is expected.
     pub(crate) fn set_date_timer(&self, method: &str, key: String, date_ms: u64, call: String) {
-        if !self.versions.as_ref().is_some_and(|versions| versions.rsm().has_date_timers()) {
+        if !self.versions.as_ref().is_some_and(|versions| versions.rules().has_date_timers) {
             let wait_ms = date_ms.saturating_sub(self.date_ms);
             self.set_timer(method, key, self.time_ms().saturating_add(wait_ms), call);
             return;
@@ -402,28 +396,12 @@ impl ApplyContext {
         self.change_digest(|digest| digest.add_reply(method, self.revision, &Timer { arguments }));
     }
 
-    pub(crate) fn refuses_unreadable_timers(&self) -> bool {
-        self.refuses_unreadable_timers
+    pub(crate) fn rules(&self) -> &'static ReplayRules {
+        self.rules
     }
 
-    pub(in crate::rsm) fn set_refuses_unreadable_timers(&mut self, refuses: bool) {
-        self.refuses_unreadable_timers = refuses;
-    }
-
-    pub(crate) fn keeps_none_in_timers(&self) -> bool {
-        self.keeps_none_in_timers
-    }
-
-    pub(in crate::rsm) fn set_keeps_none_in_timers(&mut self, keeps: bool) {
-        self.keeps_none_in_timers = keeps;
-    }
-
-    pub(super) fn undoes_err_replies(&self) -> bool {
-        self.undoes_err_replies
-    }
-
-    pub(in crate::rsm) fn set_undoes_err_replies(&mut self, undoes: bool) {
-        self.undoes_err_replies = undoes;
+    pub(in crate::rsm) fn set_rules(&mut self, rules: &'static ReplayRules) {
+        self.rules = rules;
     }
 
     pub(super) fn undoes_panic(&self) -> bool {
@@ -500,7 +478,7 @@ impl ApplyContext {
     /// codes after which clients would run the command again.
     pub(crate) fn for_caller(&self, result: RpcResult<String>) -> RpcResult<String> {
         // Replies are stored, so this rule has the version of the other one about undone commands.
-        let is_undone = self.recorded.is_undone.take() && self.undoes_err_replies;
+        let is_undone = self.recorded.is_undone.take() && self.rules.undoes_err_replies;
         result.map_err(|error| {
             let is_retried = matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded);
             if is_undone && !is_retried { error.not_executed() } else { error }

@@ -88,7 +88,7 @@ impl<T, E> Returning<Result<T, E>> {
         since: u32,
         command: impl FnOnce(&mut S) -> Result<T, E>,
     ) -> Result<T, E> {
-        if cx.undoes_err_replies() { atomically(state, cx, since, command) } else { command(state) }
+        if cx.rules().undoes_err_replies { atomically(state, cx, since, command) } else { command(state) }
     }
 }
 

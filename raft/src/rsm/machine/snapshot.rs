@@ -15,8 +15,7 @@ use crate::rsm::Digest;
 /// How a state is saved and restored.
 ///
 /// States that implement serde's `Serialize` and `Deserialize` get this trait for free: their snapshot is made while
-/// commands wait. [`Snapshot::snapshot`] gives JSON if that holds the state exactly, and CBOR otherwise. Nodes always
-/// write CBOR, and [`Snapshot::restore`] reads both.
+/// commands wait. It is CBOR, and [`Snapshot::restore`] also reads JSON.
 ///
 /// A large state keeps its data in tables (the feature `tables`), or implements this trait itself, so that commands
 /// continue while its snapshot is read.
@@ -80,16 +79,10 @@ pub trait Snapshot: Send + 'static {
         let _ = show;
     }
 
-    /// The snapshot in the form that costs least to write.
-    #[doc(hidden)]
-    fn compact_snapshot(&self) -> Box<dyn Read + Send> {
-        self.snapshot()
-    }
-
     /// The state before a command that may be undone.
     #[doc(hidden)]
     fn savepoint(&self) -> io::Result<Vec<u8>> {
-        read_now(|| self.compact_snapshot())
+        read_now(|| self.snapshot())
     }
 
     /// The inverse of [`Snapshot::savepoint`].
@@ -135,10 +128,6 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Snapshot for T {
 
     fn reflect_state(&self, show: &mut dyn FnMut(&dyn Reflect)) {
         show(self);
-    }
-
-    fn compact_snapshot(&self) -> Box<dyn Read + Send> {
-        Box::new(cbor::save_cbor(self))
     }
 
     fn savepoint(&self) -> io::Result<Vec<u8>> {

@@ -5,21 +5,12 @@ use std::ops::RangeInclusive;
 
 use traitwire::log::Excerpt;
 
-use super::version::{MACHINERY, RsmVersion, TABLE, Versions};
+use super::version::{MACHINERY, NEWEST_RSM, TABLE, Versions};
 use crate::rsm::RawStateMachine;
 use crate::services::rsm::VersionInfo;
 
-/// Traitwire's own versions. [`RsmVersion`] has the rules of each.
-///
-/// | version | the formats that it adds |
-/// |---|---|
-/// | 1 | |
-/// | 2 | entries, snapshot headers and digests of format 2; states in CBOR |
-/// | 3 | entries and snapshot headers of format 3: callers, dates, timers and events |
-/// | 4 | entries and snapshot headers of format 4: idempotency keys, tables, and further kinds of timers |
-/// | 5 | entries and snapshot headers of format 5: limits, callers of idempotency keys, gaps, and sums of rows |
-/// | 6 | entries and snapshot headers of format 6: the binaries of an upgrade, and an upgrade that has failed |
-const RSM_VERSIONS: RangeInclusive<u32> = 1..=RsmVersion::NEWEST.0;
+/// Traitwire's own versions. The log of any release can be replayed.
+const RSM_VERSIONS: RangeInclusive<u32> = 1..=NEWEST_RSM;
 
 /// A table is a map in memory with version 1, and on disk with version 2.
 const TABLE_VERSIONS: RangeInclusive<u32> = 1..=2;
@@ -103,7 +94,7 @@ impl SupportedVersions {
     /// wait until all tables and services are upgraded.
     pub(crate) fn stores_tables(&self, log: &Versions) -> bool {
         let mut users_versions = self.all().filter(|(name, _)| *name != MACHINERY);
-        log.rsm().has_stored_tables() && users_versions.all(|(name, range)| log.get(name) >= *range.end())
+        log.rules().has_stored_tables && users_versions.all(|(name, range)| log.get(name) >= *range.end())
     }
 
     /// Whether a log has the newest version of everything.

@@ -8,13 +8,13 @@ use super::AppliedState;
 use super::dropped::KnownFields;
 use super::halt::Halt;
 use super::panics::Panics;
+use crate::rsm::Digest;
 use crate::rsm::checks::tracker::{HashedState, OnMismatch};
 use crate::rsm::guard::standing::Onset;
 use crate::rsm::log::decision::{CheckResult, Decision, InitialState};
 use crate::rsm::machine::parts::SavedParts;
 use crate::rsm::machine::snapshot::read_now;
 use crate::rsm::snapshots::reason::SnapshotReason;
-use crate::rsm::{Digest, Snapshot};
 use crate::services::raft::{Command, Index, SnapshotBytes, Term};
 
 /// An initial state of this size or more is not written to the log, so that its entry stays a small one.
@@ -59,7 +59,7 @@ impl AppliedState {
                 self.handles.effects.retry_failed_tasks(now_ms);
             }
             Decision::Attempts(attempts) => self.handles.effects.end_attempts(&attempts, now_ms),
-            Decision::Pause { .. } | Decision::Hold { .. } => {
+            Decision::Hold { .. } => {
                 self.pauses.apply(decision);
                 self.handles.effects.resume_paused(|call| !self.pauses.holds_timer(call));
             }
@@ -107,7 +107,7 @@ impl AppliedState {
     /// also notes for the quota. For the next binary, it notes the digest and the fields that have data.
     pub(in crate::rsm) fn hash_state(&mut self, index: Index) -> Digest {
         let (mut digest, totals) = Digest::without_rows(|digest| self.machine.add_to_digest(digest));
-        if !self.versions.rsm().compares_changed_rows() {
+        if !self.versions.rules().compares_changed_rows {
             digest.add_table_totals(&totals);
         }
         self.handles.tables.update_totals(totals);
@@ -125,17 +125,14 @@ impl AppliedState {
         // An operator has accepted what this binary makes of the log, or the snapshot had the difference already.
         let is_excused = self.lookahead.accepted_replies_end > 0 || findings.check <= self.restored.index;
         let onset = if is_excused { Onset::BeforeBinary } else { Onset::Check(findings.check) };
-        // An older leader may never compare a large state, so any result must do.
-        let compares_states = self.versions.rsm().compares_states_on_request();
-        let last_check = if compares_states { self.digests.compared_at } else { self.digests.ended_check };
-        let has_checked_binary = self.lookahead.first_contact.is_some_and(|contact| last_check > contact);
+        let has_checked_binary = self.lookahead.first_contact.is_some_and(|contact| self.digests.compared_at > contact);
         self.guard.note_check(findings, onset, has_checked_binary);
         Ok(())
     }
 
     /// The state for the first entry of a new cluster. `None` if it is too large.
     pub(in crate::rsm) fn initial_state(&self) -> io::Result<Option<InitialState>> {
-        let save = || self.parts.save(&*self.machine, <dyn Snapshot>::compact_snapshot).take(INITIAL_BYTES_LIMIT);
+        let save = || self.parts.save(&*self.machine).take(INITIAL_BYTES_LIMIT);
         let bytes = read_now(save)?;
         // Reading stops at the limit, so a state that reaches it may be cut off.
         if bytes.len() as u64 == INITIAL_BYTES_LIMIT {
@@ -176,9 +173,7 @@ impl AppliedState {
         // Whether no earlier entry has named any commands.
         let are_first = !commands.are_named();
         commands.add(names);
-        // Snapshots of older versions do not list their services, so the first known commands tell which ones are in
-        // use.
-        if are_first && !self.versions.rsm().names_state_parts() {
+        if are_first && !self.versions.rules().names_state_parts {
             self.parts.note_first_commands(commands.get().as_ref());
         }
         // A service that an upgrade has added begins with an initial state that the log does not hold, so a snapshot

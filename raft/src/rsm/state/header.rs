@@ -10,6 +10,8 @@
 //! | 6 | `failed_upgrade` and `pauses` |
 //! | 7 | `in_force`, `last_nonce`, tasks, pauses that hold timers and those timers, and timers under a savepoint |
 //!
+//! All are read, and only the newest is written.
+//!
 //! With tables, the records, the keys and the state machine's bytes come in pieces, and the rows follow them.
 
 use std::collections::BTreeSet;
@@ -27,6 +29,7 @@ use crate::rsm::checks::rows::RowSums;
 use crate::rsm::effects::{EffectsHeader, RecordReader};
 use crate::rsm::guard::release::SavedRelease;
 use crate::rsm::idempotency::IdempotencyCache;
+use crate::rsm::legacy::read::RetiredDigest;
 use crate::rsm::log::calendar::CalendarSetting;
 use crate::rsm::log::nonce::Nonce;
 use crate::rsm::machine::parts::{Layout, SavedParts};
@@ -41,15 +44,12 @@ const NEWEST_FORMAT: u32 = 7;
 /// The greatest length. The sessions take far less, since their replies have at most 64 MiB.
 const HEADER_BYTES_MAX: u64 = 256 << 20;
 
-/// A release that knows only format 1 ignores unknown fields. It fails at this text in place of a number, and quotes
-/// it.
-const STOPS_FORMAT_1: &str = "needs format 2";
-
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(in crate::rsm) struct SnapshotHeader {
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    format: Option<u32>,
-    digest: FirstDigest,
+    /// [`SnapshotHeader::encode`] sets this.
+    #[serde(default)]
+    pub(super) format: u32,
+    pub(super) digest: RetiredDigest,
     /// The log time.
     #[serde(default)]
     pub(in crate::rsm) time_ms: u64,
@@ -92,14 +92,6 @@ pub(in crate::rsm) struct SnapshotHeader {
     pub(super) sessions: Sessions,
 }
 
-/// The digest of format 1. Later formats have [`STOPS_FORMAT_1`] in its place.
-#[derive(Serialize, Deserialize)]
-#[serde(untagged)]
-enum FirstDigest {
-    Checksum(u32),
-    Gone(String),
-}
-
 /// What follows the header.
 pub(in crate::rsm) struct SnapshotBody<'a> {
     /// The timers and events, the idempotency keys, and the state machine's bytes.
@@ -108,78 +100,9 @@ pub(in crate::rsm) struct SnapshotBody<'a> {
 }
 
 impl SnapshotHeader {
-    /// A header of the lowest format that holds all this, so that the previous release can read it during an upgrade.
-    /// The other fields are empty, for the caller to fill in.
-    pub(super) fn new(
-        versions: Versions,
-        first_format_crc: u32,
-        calendar: CalendarSetting,
-        effects: EffectsHeader,
-    ) -> Self {
-        let format = if versions.rsm().names_binaries_in_force() || effects.has_tasks() {
-            Some(7)
-        } else if versions.rsm().aborts_panicked_upgrades() {
-            Some(6)
-        } else if versions.rsm().has_limits_in_log() {
-            Some(5)
-        } else if versions.rsm().names_state_parts() {
-            Some(4)
-        } else if !calendar.is_unset() || !effects.is_empty() {
-            Some(3)
-        } else if !versions.needs_first_formats() {
-            Some(2)
-        } else {
-            None
-        };
-        // A release that knows only format 1 would ignore the newer fields. A text in place of the CRC makes it fail.
-        let digest = match format {
-            Some(_) => FirstDigest::Gone(STOPS_FORMAT_1.to_owned()),
-            None => FirstDigest::Checksum(first_format_crc),
-        };
-        Self {
-            format,
-            digest,
-            time_ms: 0,
-            commands: None,
-            versions,
-            panics: Panics::default(),
-            calendar,
-            effects,
-            parts: None,
-            held_ms: None,
-            tables: None,
-            key_bytes: None,
-            limits: None,
-            row_sums: None,
-            unreadable_rows: None,
-            failed_upgrade: None,
-            pauses: Pauses::default(),
-            in_force: None,
-            last_nonce: None,
-            sessions: Sessions::default(),
-        }
-    }
-
-    /// A restore may pause a state of any version. A release that would ignore the pauses must refuse the snapshot.
-    pub(super) fn set_pauses(&mut self, pauses: Pauses) {
-        if pauses.may_hold_timers() {
-            self.format = self.format.max(Some(7));
-        } else if !pauses.is_empty() {
-            self.format = self.format.max(Some(6));
-        }
-        self.pauses = pauses;
-    }
-
     /// What tells which services the state machine's bytes hold.
     pub(in crate::rsm) fn saved_parts(&self) -> SavedParts<'_> {
         SavedParts { layout: self.parts.as_ref(), commands: self.commands.as_ref() }
-    }
-
-    pub(super) fn first_format_crc(&self) -> u32 {
-        match self.digest {
-            FirstDigest::Checksum(crc) => crc,
-            FirstDigest::Gone(_) => 0,
-        }
     }
 
     /// An empty one if there are no tables.
@@ -195,7 +118,7 @@ impl SnapshotHeader {
     ) -> impl Read + Send {
         let Some((mut tables_header, rows)) = rows else { return self.encode().chain(plain) };
         // A full snapshot has no tombstones, so it needs no gaps.
-        if tables_header.is_full() || !self.versions.rsm().saves_gaps() {
+        if tables_header.is_full() {
             tables_header.forget_gaps();
         }
         self.tables = Some(tables_header);
@@ -232,6 +155,7 @@ impl SnapshotHeader {
     pub(super) fn encode(mut self) -> impl Read + Send + use<> {
         /// Ends the list of sessions, and the header, whose last field that is.
         const END: &[u8] = b"]}";
+        self.format = NEWEST_FORMAT;
         let sessions = std::mem::take(&mut self.sessions);
         let without_sessions = serde_json::to_vec(&self).expect("it has string keys");
         let start = without_sessions.strip_suffix(END).expect("the sessions are the last field").to_vec();
@@ -265,16 +189,14 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::rsm::machine::version::MACHINERY;
 
     #[test]
     fn a_header_is_encoded_in_pieces_as_serde_would_encode_it_whole() {
         for count in 0..4 {
             let session = json!({ "last_used": 9, "answered_below": 1, "replies": { "1": "\"a\"", "2": "\u{0}é" } });
             let sessions: Vec<_> = (1..=count).map(|id| json!([id, session])).collect();
-            let mut header =
-                SnapshotHeader::new(Versions::default(), 0, CalendarSetting::default(), EffectsHeader::default());
-            header.sessions = serde_json::from_str(&json!(sessions).to_string()).unwrap();
+            let sessions = serde_json::from_str(&json!(sessions).to_string()).unwrap();
+            let header = SnapshotHeader { format: NEWEST_FORMAT, sessions, ..SnapshotHeader::default() };
             let whole = serde_json::to_vec(&header).unwrap();
             let mut encoded = Vec::new();
             header.encode().read_to_end(&mut encoded).unwrap();
@@ -283,18 +205,26 @@ mod tests {
     }
 
     #[test]
-    fn only_a_checkpoint_of_version_5_has_gaps() {
-        let has_gaps = |version, base: Value| {
+    fn only_a_checkpoint_has_gaps() {
+        let has_gaps = |base: Value| {
             let gaps = json!([{ "start": "gQE", "end": "gQk", "samples": [["gQI", 1]] }]);
             let table = json!({ "key": "integer", "totals": crate::rows::Totals::default(), "gaps": gaps });
             let tables = serde_json::from_value(json!({ "last_id": 1, "tables": { "1": table }, "base": base }));
-            let mut versions = Versions::default();
-            versions.set(MACHINERY, version);
-            let header = SnapshotHeader::new(versions, 0, CalendarSetting::default(), EffectsHeader::default());
+            let header = SnapshotHeader::default();
             let snapshot = header.into_snapshot(Box::new(io::empty()), Some((tables.unwrap(), Box::new(io::empty()))));
             json!(SnapshotHeader::read(snapshot).unwrap().tables)["tables"]["1"].get("gaps") == Some(&gaps)
         };
         let base = json!({ "number": 7, "after": 1 });
-        assert_eq!([has_gaps(5, base.clone()), has_gaps(4, base), has_gaps(5, Value::Null)], [true, false, false]);
+        assert_eq!([has_gaps(base), has_gaps(Value::Null)], [true, false]);
+    }
+
+    /// Release 0.1.6 needs the field `digest`.
+    #[test]
+    fn a_header_of_the_first_format_is_written_again_in_the_newest() {
+        let old = br#"{"digest":123,"time_ms":5,"sessions":[]}"#;
+        let header = SnapshotHeader::read((old.len() as u64).to_le_bytes().chain(&old[..])).unwrap();
+        let mut encoded = Vec::new();
+        header.encode().read_to_end(&mut encoded).unwrap();
+        assert_eq!(&encoded[8..], br#"{"format":7,"digest":"needs format 2","time_ms":5,"sessions":[]}"#);
     }
 }

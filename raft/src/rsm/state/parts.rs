@@ -35,7 +35,7 @@ impl Parts {
         let mut initial = Vec::new();
         // A snapshot cannot lack the only part.
         if parts.len() > 1 {
-            initial = parts.iter().map(|part| read_now(|| part.compact_snapshot()).ok()).collect();
+            initial = parts.iter().map(|part| read_now(|| part.snapshot()).ok()).collect();
         }
         Self { types: (machine.machine_type().part_types)(), initial, unused: BTreeSet::new() }
     }
@@ -93,17 +93,13 @@ impl Parts {
         self.map_used(|_, part_type| part_type.name())
     }
 
-    /// Takes a snapshot of each part that is in use, with `encode`, and joins them from left to right. A state machine
+    /// Takes a snapshot of each part that is in use, and joins them from left to right. A state machine
     /// that has no parts, or none in use, is encoded whole.
-    pub(crate) fn save(
-        &self,
-        machine: &dyn DynMachine,
-        encode: fn(&dyn Snapshot) -> Box<dyn Read + Send>,
-    ) -> Box<dyn Read + Send> {
+    pub(crate) fn save(&self, machine: &dyn DynMachine) -> Box<dyn Read + Send> {
         let parts = machine.state_parts();
-        match self.map_used(|position, _part_type| encode(parts[position])) {
+        match self.map_used(|position, _part_type| parts[position].snapshot()) {
             Some(snapshots) => join(snapshots),
-            None => encode(machine),
+            None => machine.snapshot(),
         }
     }
 

@@ -40,7 +40,7 @@ impl Pause {
 impl Pauses {
     pub(crate) fn of(methods: MethodNames, reason: &str) -> Self {
         let mut pauses = Self::default();
-        pauses.apply(Decision::Hold { methods, reason: Some(reason.to_owned()), by: None });
+        pauses.apply(Decision::Hold { methods, reason: Some(reason.to_owned()), by: None, spares_timers: false });
         pauses
     }
 
@@ -59,22 +59,13 @@ impl Pauses {
         self.0.iter().map(|(name, pause)| (name.clone(), pause.aliases.clone())).collect()
     }
 
-    /// Whether only a release that reads format 7 would obey all of them.
-    pub(super) fn may_hold_timers(&self) -> bool {
-        self.0.values().any(|pause| pause.holds_timers)
-    }
-
     /// Carries out a decision that pauses or resumes. Any other changes nothing.
     pub(in crate::rsm) fn apply(&mut self, decision: Decision) {
-        let (methods, reason, holds_timers) = match decision {
-            Decision::Pause { method, aliases, reason } => (MethodNames::from([(method, aliases)]), reason, false),
-            Decision::Hold { methods, reason, .. } => (methods, reason, true),
-            _ => return,
-        };
+        let Decision::Hold { methods, reason, spares_timers, .. } = decision else { return };
         for (method, aliases) in methods {
             self.remove(&method, &aliases);
             if let Some(reason) = reason.clone() {
-                self.0.insert(method, Pause { reason, aliases, holds_timers });
+                self.0.insert(method, Pause { reason, aliases, holds_timers: !spares_timers });
             }
         }
     }
@@ -138,10 +129,11 @@ impl Pauses {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::services::raft::Command;
 
     fn hold(method: &str, alias: &str, reason: Option<&str>) -> Decision {
         let methods = MethodNames::from([(method.to_owned(), vec![alias.to_owned()])]);
-        Decision::Hold { methods, reason: reason.map(str::to_owned), by: None }
+        Decision::Hold { methods, reason: reason.map(str::to_owned), by: None, spares_timers: false }
     }
 
     #[test]
@@ -163,7 +155,10 @@ mod tests {
     #[test]
     fn a_pause_of_an_earlier_release_lets_timers_run_and_is_stored_as_it_was() {
         let mut pauses = Pauses::default();
-        pauses.apply(Decision::Pause { method: "finish".into(), aliases: Vec::new(), reason: Some("a bug".into()) });
+        let entry =
+            r#"{"format":6,"term":1,"at":0,"decision":{"pause":{"method":"finish","aliases":[],"reason":"a bug"}}}"#;
+        let (decision, _) = Decision::read(&Command::from_json(entry.to_owned()).unwrap(), 1).unwrap().unwrap();
+        pauses.apply(decision);
         let call = r#"{"finish":{}}"#;
         assert!(pauses.refusal(call).is_some() && !pauses.holds_timer(call));
         assert_eq!(serde_json::to_string(&pauses).unwrap(), r#"{"finish":{"reason":"a bug","aliases":[]}}"#);

@@ -49,10 +49,9 @@ pub(super) fn limits_in_force(logged: MemoryLimits) -> MemoryLimits {
     if BoundBug::OwnLimitsApply.is_seeded() { tiny_limits().unwrap_or(logged) } else { logged }
 }
 
-/// The sizes of replies and timers differ between binaries, so they decide nothing here. They did in version 5 of
-/// `rsm`.
+/// The sizes of replies and timers differ between binaries, so they decide nothing here. They do in an old log.
 pub(super) fn refuses_by_own_sizes(in_force: &Versions) -> bool {
-    !in_force.rsm().leaves_sizes_to_leader() || BoundBug::OwnSizesApply.is_seeded()
+    !in_force.rules().leaves_sizes_to_leader || BoundBug::OwnSizesApply.is_seeded()
 }
 
 /// Records that a command is refused for lack of memory. The command must not run, since its error says "not executed".

@@ -113,7 +113,7 @@ impl AppliedState {
         // A refusal for the panics of others passes, so it must not be the answer to every retry. An abort stays.
         let is_refused =
             matches!(outcome, CommandOutcome::NotRun(_)) && !self.lookahead.aborted.contains(&cx.revision());
-        if is_refused && self.versions.rsm().frees_keys_of_refused_commands() {
+        if is_refused && self.versions.rules().frees_keys_of_refused_commands {
             return;
         }
         let now_ms = key_time_ms(cx);
@@ -182,7 +182,7 @@ impl AppliedState {
     }
 
     /// Removes the first timer and runs it, if it is due. If its method is paused, or refused for its panics, the
-    /// timer is postponed until that ends. If the log aborts it, it is kept as failed, from version 4 of `rsm` on.
+    /// timer is postponed until that ends. If the log aborts it, it is kept as failed.
     /// Returns the timer and its outcome, unless none was due or it is postponed.
     pub(super) fn run_timer(&mut self, cx: &mut ApplyContext) -> Result<Option<(Arc<Timer>, CommandOutcome)>, Halt> {
         let index = cx.revision();
@@ -203,7 +203,7 @@ impl AppliedState {
         }
 
         // This timer no longer holds the time back, even if it is aborted.
-        self.runner.set_command_time(self.versions.rsm(), cx);
+        self.runner.set_command_time(self.versions.rules(), cx);
         if self.panics.guards_timer(timer.call()) {
             cx.undo_panic();
         }
@@ -217,17 +217,17 @@ impl AppliedState {
     fn note_timer_end(&mut self, cx: &ApplyContext, timer: &Timer, outcome: &CommandOutcome) {
         let index = cx.revision();
         let call = timer.call();
-        let rsm = self.versions.rsm();
+        let rsm = self.versions.rules();
         let is_logged = !self.lookahead.is_replayed(index);
         match outcome {
             CommandOutcome::NotRun(_) => {
                 if is_logged {
                     tracing::error!(index, "a timer has panicked, and has no effect: {}", Excerpt(call));
                 }
-                if rsm.keeps_failed_timers() {
+                if rsm.keeps_failed_timers {
                     self.handles.effects.put_back(timer, Queue::Failed, cx.time_ms());
                 }
-                if rsm.undoes_repeated_timer_panics() {
+                if rsm.undoes_repeated_timer_panics {
                     self.panics.guard_timers(call, cx.time_ms());
                 }
             }
@@ -246,14 +246,14 @@ impl AppliedState {
                     self.panics.guard_timers(call, cx.time_ms());
                 }
             }
-            _ if rsm.keeps_failed_timers() => self.panics.note_success(call),
+            _ if rsm.keeps_failed_timers => self.panics.note_success(call),
             _ => {}
         }
     }
 
     /// What a panic of a command counts against, beside its method: the caller, or without one the arguments.
     fn panic_source<'a>(&self, cx: &'a ApplyContext, command: &'a str) -> Option<&'a str> {
-        if !self.versions.rsm().counts_panics_by_source() {
+        if !self.versions.rules().counts_panics_by_source {
             return None;
         }
         Some(cx.caller().unwrap_or(command))
@@ -294,8 +294,6 @@ impl AppliedState {
             Ok(Err(invalid)) => return Err(Halt::Unknown { index, reason: invalid.0 }),
             Err(_panic) => return Err(Halt::Panicked { index, command: Excerpt(command).to_string() }),
         };
-        // The first release compares a CRC-32 of the replies instead. This does nothing once no member can run it.
-        self.digest_in_first_format(&reply);
         self.position.change_count += 1;
         Ok(CommandOutcome::Reply(reply))
     }
@@ -303,7 +301,7 @@ impl AppliedState {
     /// The rules under the versions in the log.
     pub(super) fn rules(&self) -> Rules {
         let may_meet_maps = self.supported.may_meet_maps(&self.versions);
-        Rules { rsm: self.versions.rsm(), may_meet_maps, needs_digests: true }
+        Rules { rsm: self.versions.rules(), may_meet_maps, needs_digests: true }
     }
 
     /// Notes what the call at an index has done to tables.

@@ -25,9 +25,8 @@ impl Pauses {
     /// nothing that this binary lacks is lost.
     pub(crate) fn add_to_snapshot<R: Read>(self, mut snapshot: R) -> io::Result<(impl Read + use<R>, Self)> {
         let mut header = SnapshotHeader::read(&mut snapshot)?;
-        let mut pauses = std::mem::take(&mut header.pauses);
-        pauses.extend(self);
-        header.set_pauses(pauses.clone());
+        header.pauses.extend(self);
+        let pauses = header.pauses.clone();
         Ok((header.encode().chain(snapshot), pauses))
     }
 }

@@ -12,11 +12,11 @@ use super::header::{Reader, SnapshotBody, SnapshotHeader};
 use super::rules::saved_versions;
 use super::{AppliedState, Position};
 use crate::rows::{FrozenRows, TablesHeader, serde_context};
+use crate::rsm::effects;
 use crate::rsm::guard::release::SavedRelease;
 use crate::rsm::idempotency::IdempotencyCache;
 use crate::rsm::machine::snapshot::measured;
 use crate::rsm::snapshots::tables::{Flush, Spill};
-use crate::rsm::{Snapshot, effects};
 use crate::rules::snapshots::{saved_limits, saved_sessions};
 use crate::services::backup::LogCalendar;
 use crate::services::raft::{Index, Term};
@@ -93,10 +93,8 @@ impl AppliedState {
     /// go into the snapshot.
     fn freeze(&self, read_rows: fn(&FrozenRows) -> (TablesHeader, Reader)) -> (impl Read + Send + use<>, Flush) {
         let tables = &self.handles.tables;
-        let saves_events = self.versions.rsm().saves_events() && (self.machine.machine_type().emits_events)();
-        let has_dates = self.versions.rsm().saves_event_dates();
-        let saved_events = saves_events.then_some(effects::SavedEvents { index: self.position.index, has_dates });
-        let (effects_header, effects) = self.handles.effects.save(saved_events);
+        let events_index = (self.machine.machine_type().emits_events)().then_some(self.position.index);
+        let (effects_header, effects) = self.handles.effects.save(events_index);
         let mut header = self.header(effects_header);
         let (machine, frozen_rows) = self.freeze_machine();
 
@@ -107,7 +105,7 @@ impl AppliedState {
         // `measured` notes the size of the keys and the machine once they have been read.
         let plain = effects.chain(measured(keys.chain(machine), tables.measured_plain_bytes.clone()));
         let has_tables = frozen_rows.totals().is_some();
-        if has_tables && self.versions.rsm().counts_unreadable_rows() {
+        if has_tables {
             header.unreadable_rows = tables.readability.lock().unreadable_rows;
         }
         let rows = has_tables.then(|| read_rows(&frozen_rows));
@@ -116,48 +114,37 @@ impl AppliedState {
 
     /// Takes a view of the user's state: a reader of its plain part, and the rows of its tables.
     fn freeze_machine(&self) -> (Reader, FrozenRows) {
-        // The first release reads only JSON, so the compact form (CBOR) waits until no member can run it.
-        let encode = if self.versions.needs_first_formats() {
-            <dyn Snapshot>::snapshot
-        } else {
-            <dyn Snapshot>::compact_snapshot
-        };
         // Tables that are still in memory move to the disk only once the upgrade that brings them is complete.
         let stores_new_tables = self.supported.stores_tables(&self.versions);
         let store = &self.handles.tables.store;
         let began = Instant::now();
         // Within this call, a stored table serializes as a reference, and its rows are frozen separately.
-        let (plain_state, mut rows) =
-            serde_context::freeze(store, stores_new_tables, || self.parts.save(&*self.machine, encode));
+        let (plain_state, rows) = serde_context::freeze(store, stores_new_tables, || self.parts.save(&*self.machine));
         self.handles.freeze_time.note_freeze(began.elapsed());
-        if self.versions.rsm().splits_large_values() {
-            rows.allow_chunks();
-        }
         (plain_state, rows)
     }
 
     /// The header of a snapshot of the present state. `freeze` adds what it says about idempotency keys and tables.
     fn header(&self, effects: effects::EffectsHeader) -> SnapshotHeader {
-        let calendar = self.handles.calendar.setting();
-        let versions = saved_versions(&self.versions, &self.supported);
-        let mut header = SnapshotHeader::new(versions, self.digests.first_format_crc, calendar, effects);
-        header.sessions = saved_sessions(self.dedup.sessions.clone());
-        header.limits = saved_limits(self.limits.clone());
-        header.time_ms = self.handles.clock.applied_ms();
-        header.held_ms = self.runner.held_time_ms(self.versions.rsm(), header.time_ms);
-        header.commands = self.handles.commands.get();
-        header.panics = self.panics.clone();
-        header.failed_upgrade.clone_from(&self.failed_upgrade);
-        header.set_pauses(self.pauses.clone());
-        header.in_force = self.in_force.as_ref().map(|binaries| SavedRelease::new(binaries, self.position.index));
-        header.row_sums = self.digests.row_sums(&self.supported).into_saved();
-        if self.versions.rsm().has_nonces() {
-            header.last_nonce = self.position.last_nonce;
+        let time_ms = self.handles.clock.applied_ms();
+        SnapshotHeader {
+            time_ms,
+            held_ms: self.runner.held_time_ms(self.versions.rules(), time_ms),
+            calendar: self.handles.calendar.setting(),
+            versions: saved_versions(&self.versions, &self.supported),
+            effects,
+            sessions: saved_sessions(self.dedup.sessions.clone()),
+            limits: saved_limits(self.limits.clone()),
+            commands: self.handles.commands.get(),
+            panics: self.panics.clone(),
+            failed_upgrade: self.failed_upgrade.clone(),
+            pauses: self.pauses.clone(),
+            in_force: self.in_force.as_ref().map(|binaries| SavedRelease::new(binaries, self.position.index)),
+            row_sums: self.digests.row_sums(&self.supported).into_saved(),
+            last_nonce: self.position.last_nonce,
+            parts: self.parts.layout(),
+            ..SnapshotHeader::default()
         }
-        if self.versions.rsm().names_state_parts() {
-            header.parts = self.parts.layout();
-        }
-        header
     }
 
     /// Replaces the state by that after the entry at `index` with `term`. After an error it may be half replaced.
@@ -234,7 +221,6 @@ impl AppliedState {
         if let Some(difference) = self.digests.row_difference(index) {
             self.guard.note_restored_difference(difference);
         }
-        self.digests.first_format_crc = header.first_format_crc();
         self.handles.calendar.restore(header.calendar);
         // The calendar decides at which log time the timers that wait for a date are due.
         self.move_date_timers();

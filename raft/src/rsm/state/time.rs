@@ -19,7 +19,7 @@ impl AppliedState {
         let log_time_ms = self.handles.clock.applied_ms();
         // The index also serves as the random seed.
         let mut cx = self.new_context(versions, index, log_time_ms, index);
-        self.runner.set_query_time(self.versions.rsm(), &mut cx);
+        self.runner.set_query_time(self.versions.rules(), &mut cx);
         cx.for_current_call(self.cluster.clone())
     }
 
@@ -51,7 +51,7 @@ impl AppliedState {
     pub(super) fn command_context(&mut self, index: Index, log_time_ms: u64, seed: u64) -> ApplyContext {
         let versions = rules::versions_of_command(&self.versions, &self.supported);
         let mut cx = self.new_context(versions, index, log_time_ms, seed);
-        self.runner.set_command_time(self.versions.rsm(), &mut cx);
+        self.runner.set_command_time(self.versions.rules(), &mut cx);
         cx
     }
 

@@ -51,8 +51,8 @@ impl AppliedState {
             return Ok(());
         }
         // Whatever is raised, the rules of `rsm` that were in force before decide what else happens.
-        let rsm_before = self.versions.rsm();
-        let is_abortable = is_service(name) && rsm_before.aborts_panicked_upgrades();
+        let rsm_before = self.versions.rules();
+        let is_abortable = is_service(name) && rsm_before.aborts_panicked_upgrades;
         if is_abortable && self.lookahead.aborted.contains(&index) {
             rules::abort_upgrade(self, index, name, to);
             self.failed_upgrade = Some(FailedUpgrade { service: name.to_owned(), to, binaries });
@@ -63,11 +63,11 @@ impl AppliedState {
             |reason| if is_abortable { Halt::Upgrade { index, reason } } else { Halt::Version { index, reason } };
         self.supported.knows(name, to).map_err(|error| halt(error.to_string()))?;
         self.mark_as_used(index)?;
-        if rsm_before.keeps_failed_timers() {
+        if rsm_before.keeps_failed_timers {
             // The new version may have fixed the timers that panicked.
             self.forget_panics();
         }
-        if !rsm_before.holds_command_time() {
+        if !rsm_before.holds_command_time {
             // This may be the raise after which command time is held. Calls have seen log time so far, so that becomes
             // the time behind which it never goes.
             self.runner.last_seen_ms = self.handles.clock.applied_ms();

@@ -30,19 +30,10 @@ struct CommandRule {
     reads_key_field: bool,
 }
 
-/// Which arguments the fingerprint of a new key covers.
-#[derive(Clone, Copy)]
-pub(crate) enum Compared {
-    /// All that the caller has sent, as in nodes with version 4 of `rsm`.
-    AsSent,
-    /// Those that the method receives.
-    AsReceived,
-}
-
 /// A key with the fingerprint (a hash) of its command.
 pub(crate) struct BoundKey {
     pub(crate) key: CommandKey,
-    /// The fingerprint by the other way to compare, under which the key may be stored. Mostly both are the same.
+    /// That of all that the caller has sent, under which release 0.1.3 has stored keys. Mostly both are the same.
     other_fingerprint: u64,
 }
 
@@ -64,19 +55,18 @@ impl KeyRules {
 
     /// Adds the fingerprint of the call to its key, and limits the key's lifetime. Returns `None` for a query. `method`
     /// must not be an alias.
-    pub(crate) fn bind(&self, key: KeyHeader, method: &str, arguments: &str, compared: Compared) -> Option<BoundKey> {
+    pub(crate) fn bind(&self, key: KeyHeader, method: &str, arguments: &str) -> Option<BoundKey> {
         let rule = self.rule(method)?;
         let as_sent = rule.fingerprinter.hash_call(method, arguments);
         let as_received = match (self.received)(method, arguments) {
             Some(received) => rule.fingerprinter.hash_call(method, &received),
             None => as_sent,
         };
-        let (fingerprint, other_fingerprint) = match compared {
-            Compared::AsSent => (as_sent, as_received),
-            Compared::AsReceived => (as_received, as_sent),
-        };
         let lifetime_s = key.lifetime_s.min(rule.lifetime_max_s);
-        Some(BoundKey { key: CommandKey { text: key.text, fingerprint, lifetime_s }, other_fingerprint })
+        Some(BoundKey {
+            key: CommandKey { text: key.text, fingerprint: as_received, lifetime_s },
+            other_fingerprint: as_sent,
+        })
     }
 
     fn rule(&self, method: &str) -> Option<&CommandRule> {

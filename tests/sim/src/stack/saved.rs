@@ -5,11 +5,11 @@ use traitwire_raft::rsm::{Digest, Snapshot};
 
 use crate::violation::{Rule, Violation};
 
-/// How the snapshot of a state begins that JSON cannot hold.
+/// How the snapshot of a state that implements serde's traits begins.
 const CBOR: [u8; 3] = [0xd9, 0xd9, 0xf7];
 
 pub(super) struct SavedState {
-    /// The snapshot, unless it is CBOR, in which maps keep their order.
+    /// The snapshot as text, which does not rely on the digest. `None` for CBOR that JSON cannot hold.
     pub(super) lines: Option<Vec<String>>,
     digest: Digest,
 }
@@ -20,7 +20,8 @@ impl SavedState {
         let saved = state.snapshot().read_to_end(&mut bytes);
         saved.map_err(|error| Violation::new(Rule::Storage, format!("the state cannot be saved: {error}")))?;
         let is_cbor = bytes.windows(CBOR.len()).any(|window| window == CBOR);
-        Ok(Self { lines: (!is_cbor).then(|| lines(&bytes)), digest: digest_of(state) })
+        let text = if is_cbor { as_json(&bytes) } else { Some(bytes) };
+        Ok(Self { lines: text.as_deref().map(lines), digest: digest_of(state) })
     }
 
     pub(super) fn difference(&self, other: &Self) -> Option<String> {
@@ -35,6 +36,12 @@ pub(super) fn digest_of(state: &impl Snapshot) -> Digest {
     let mut digest = Digest::default();
     state.add_to_digest(&mut digest);
     digest
+}
+
+fn as_json(mut cbor: &[u8]) -> Option<Vec<u8>> {
+    let mut value = Value::Null;
+    value.restore(&mut cbor).ok()?;
+    Some(value.to_string().into_bytes())
 }
 
 /// A saved state as sorted lines. Their lists are sorted too, because the order in a hash map may differ.

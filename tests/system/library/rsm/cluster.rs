@@ -14,9 +14,9 @@ use traitwire::codegen::Unwritten;
 use traitwire::{RpcError, RpcResult};
 use traitwire_raft::FatalError;
 use traitwire_raft::rsm::{ApplyContext, Digest, InvalidInput, RawStateMachine, RsmConfig, RsmHandle, Snapshot};
-use traitwire_raft::{PeerTransport, RaftHandle};
+use traitwire_raft::{ApplyStream, PeerTransport, RaftHandle};
 use traitwire_raft_core::core::{RaftConfig, RaftRole, Reply, Request};
-use traitwire_raft_core::services::raft::{Index, Membership, NodeId, NodeReport, Raft as _, Sender};
+use traitwire_raft_core::services::raft::{Command, Index, Membership, NodeId, NodeReport, Raft as _, Sender};
 use traitwire_raft_core::storage::Memory;
 use traitwire_raft_core::{PROTOCOL, RaftService};
 
@@ -118,8 +118,6 @@ pub(crate) struct Board(pub(crate) Arc<Mutex<Reachable>>);
 pub(crate) struct Reachable {
     pub(crate) services: BTreeMap<NodeId, Arc<RaftService>>,
     pub(crate) cut: BTreeSet<NodeId>,
-    /// The nodes of a version that has no reports.
-    pub(crate) silent: BTreeSet<NodeId>,
 }
 
 /// The way from one node to the others.
@@ -146,8 +144,7 @@ impl Line {
 impl PeerTransport for Line {
     async fn report(&self, of: NodeId) -> RpcResult<NodeReport> {
         let (peer, sender) = self.peer(of)?;
-        let is_silent = self.board.0.lock().unwrap().silent.contains(&of);
-        if is_silent { Err(RpcError::unimplemented("no reports")) } else { peer.report(sender).await }
+        peer.report(sender).await
     }
 
     async fn send(&self, to: NodeId, request: Request) -> RpcResult<Reply> {
@@ -181,13 +178,41 @@ impl Cluster {
         cluster
     }
 
+    /// Two of three nodes, on a log with the entries that `log` makes for a term. Also returns the index of the last.
+    pub(crate) async fn with_old_log(log: impl Fn(u64) -> Vec<String>) -> (Self, Index) {
+        let disks = (1..=NODES).map(|id| (id, Memory::default())).collect();
+        // Without snapshots, all entries stay in the log.
+        let options = RsmConfig { snapshot_log_bytes: 0, ..RsmConfig::default() };
+        let mut cluster = Self { board: Board::default(), disks, nodes: BTreeMap::new(), options };
+        let bare = [cluster.start_raft(1), cluster.start_raft(2)];
+        let leader = || bare.iter().map(|(raft, _)| raft).find(|raft| raft.is_leader());
+        cluster.until("a leader", |_| leader().is_some()).await;
+        let leader = leader().unwrap();
+        let entries = log(leader.status().term).into_iter().map(|json| Command::from_json(json).unwrap());
+        let entries = Vec::from_iter(entries);
+        let count = entries.len() as u64;
+        let (first, _) = leader.propose(entries).await.unwrap();
+        let last = first + count - 1;
+        cluster.until("the commit", |_| leader.status().commit_index >= last).await;
+        for (raft, _) in &bare {
+            raft.stop().await;
+        }
+        (1..=2).for_each(|id| cluster.start_node(id, Count::default()));
+        (cluster, last)
+    }
+
     pub(crate) fn start_node(&mut self, id: NodeId, machine: Count) {
+        let (raft, apply_stream) = self.start_raft(id);
+        self.nodes.insert(id, RsmHandle::start(raft, apply_stream, machine, self.options));
+    }
+
+    fn start_raft(&self, id: NodeId) -> (Arc<RaftHandle>, ApplyStream) {
         let mut options = RaftConfig::new(id, Membership::from_voters(self.disks.keys().copied()), fastrand::u64(..));
         options.trailing_entries = 10;
         let line = Arc::new(Line { from: id, board: self.board.clone() });
         let (raft, apply_stream) = RaftHandle::start(CLUSTER, options, self.disks[&id].open(), line).unwrap();
         self.board.0.lock().unwrap().services.insert(id, raft.service());
-        self.nodes.insert(id, RsmHandle::start(raft, apply_stream, machine, self.options));
+        (raft, apply_stream)
     }
 
     pub(crate) async fn stop_node(&mut self, id: NodeId) {

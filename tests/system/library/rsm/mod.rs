@@ -2,6 +2,7 @@
 //! storage in memory outlives them.
 mod cluster;
 mod hostile;
+mod old_logs;
 mod recovery;
 mod schedule;
 mod states;

@@ -99,20 +99,6 @@ async fn a_command_that_a_majority_has_run_never_becomes_void() {
     assert!(matches!(failure, Err(FatalError::CommandPanicked { .. })), "{failure:?}");
 }
 
-/// Such nodes cannot agree that a command is void.
-#[tokio::test]
-async fn a_panic_ends_a_node_among_those_of_an_earlier_version() {
-    let cluster = Cluster::start(RsmConfig::default());
-    cluster.board.0.lock().unwrap().silent.extend(1..=3);
-    cluster.add(1).await;
-    let leader = cluster.leader().await;
-    let outcome = leader.submit_raw(&panic(), None).await;
-    assert!(matches!(outcome, Err(ReplyErr::NoAnswer { submitted: true, .. })), "{outcome:?}");
-    let failure = cluster.failure(leader.raft().id()).await;
-    assert!(matches!(&failure, FatalError::CommandPanicked { command, .. } if command == "\"panic\""), "{failure}");
-    assert!(leader.raft().inspect(|_| ()).await.is_none(), "the node underneath goes on");
-}
-
 #[tokio::test]
 async fn a_snapshot_that_cannot_be_read_back_is_a_problem_and_the_log_stays() {
     let mut cluster = Cluster::start(SMALL);

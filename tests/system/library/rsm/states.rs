@@ -98,28 +98,6 @@ async fn a_wrong_state_is_not_sent_to_others() {
     assert!((MANY + 1_002 - uncertain..=MANY + 1_002).contains(&count), "{count}");
 }
 
-/// Beside nodes of a version without reports, nothing is compared: no node ends, and snapshots are taken. The
-/// comparisons that such nodes write are not judged.
-#[tokio::test]
-async fn nodes_of_an_earlier_version_decide_nothing() {
-    let cluster = Cluster::start(RsmConfig { snapshot_log_bytes: 50_000, snapshot_ratio: 1 });
-    cluster.board.0.lock().unwrap().silent.extend(1..=3);
-    cluster.add(1).await;
-    let leader = cluster.leader().await;
-    let wrong = ids(&cluster).into_iter().find(|id| *id != leader.raft().id()).unwrap();
-    make_wrong(&cluster, wrong, 1);
-    cluster.add_ones(MANY).await;
-    let claim = |digest: u32| {
-        format!(r#"{{"id":{digest},"action":{{"compare":{{"index":500,"digest":{digest},"agreed":[1,2]}}}}}}"#)
-    };
-    for digest in [1, 2, 3] {
-        leader.raft().submit(Command::from_json(claim(digest)).unwrap()).await.unwrap();
-    }
-    assert_eq!(cluster.add(1).await, MANY + 2);
-    cluster.until("a snapshot", |it| it.nodes[&leader.raft().id()].raft().status().snapshot_index > 0).await;
-    assert!(cluster.nodes.values().all(|node| node.state_check().is_none()));
-}
-
 /// Every node skips what somebody else has written to the log, also after a restart.
 #[tokio::test]
 async fn an_entry_that_is_not_a_command_is_skipped() {

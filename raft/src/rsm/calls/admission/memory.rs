@@ -48,9 +48,6 @@ impl Admission {
     /// The refusal of the first command.
     pub(super) async fn admit_to_memory(&self, commands: &[Submission<'_>]) -> Result<MemoryShare<'_>, ReplyErr> {
         let all = MemoryShare { count: commands.len(), _parts: None };
-        if !self.status.rsm_version().leaves_sizes_to_leader() {
-            return Ok(all);
-        }
         let (limits, is_memory_short) = self.limits_and_shortage();
         // The usual case: small commands, far from any limit.
         if !is_memory_short && self.fitting_at_once(commands, limits).1 == 0 || !self.raft.is_leader() {

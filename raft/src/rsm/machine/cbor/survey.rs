@@ -158,7 +158,7 @@ mod tests {
             (json!({ "sites": { "ada": table } }), ".sites", Some(".sites")),
             (json!({ "list": [{ "notes": table }] }), "", Some(".list.notes")),
         ] {
-            let found = survey::<State>(&write_after(Vec::new(), &saved).unwrap().cbor).unwrap();
+            let found = survey::<State>(&write_after(Vec::new(), &saved).unwrap()).unwrap();
             assert_eq!(Vec::from_iter(found.dropped).join(" "), dropped, "{saved}");
             assert_eq!(found.tables.get(&7).map(String::as_str), table_name, "{saved}");
         }

@@ -141,7 +141,7 @@ proptest! {
 
     #[test]
     fn damaged_bytes_are_an_error_or_another_state(state in state(), place: prop::sample::Index, byte: u8) {
-        let mut cbor = write::write(&state).unwrap().cbor;
+        let mut cbor = write::write(&state).unwrap();
         let place = place.index(cbor.len());
         prop_assert!(load::<Any>(&mut &cbor[..place]).is_err());
         cbor[place] = byte;
@@ -151,25 +151,15 @@ proptest! {
 }
 
 #[test]
-fn a_state_that_json_holds_is_saved_as_json() {
-    let state = (BTreeMap::from([(7_u64, Some(0.1))]), u128::MAX, None::<u8>, json!({ "a": [null] }));
-    assert_eq!(saved(&state).unwrap(), serde_json::to_vec(&state).unwrap());
-    assert!(io::copy(&mut WithoutCbor::new(save(&state)), &mut io::sink()).is_ok());
-    assert!(io::copy(&mut WithoutCbor::new(save(&Some(Value::Null))), &mut io::sink()).is_err());
+fn a_state_is_saved_as_cbor_and_also_read_from_json() {
     assert_eq!(saved(&[f32::INFINITY]).unwrap(), b"\xd9\xd9\xf7\x83\x69traitwire\x01\x9f\xfa\x7f\x80\x00\x00\xff");
+    let state = (BTreeMap::from([(7_u64, Some(0.1))]), u128::MAX, None::<u8>, json!({ "a": [null] }));
+    let json = serde_json::to_vec(&state).unwrap();
+    assert_eq!(load::<(BTreeMap<u64, Option<f64>>, u128, Option<u8>, Value)>(&mut &json[..]).unwrap(), state);
 }
 
 #[test]
-fn cbor_is_noticed_wherever_a_read_ends() {
-    let snapshot = saved(&[f32::INFINITY]).unwrap();
-    for end in 0..snapshot.len() {
-        let in_two_reads = snapshot[..end].chain(&snapshot[end..]);
-        assert!(io::copy(&mut WithoutCbor::new(in_two_reads), &mut io::sink()).is_err(), "{end}");
-    }
-}
-
-#[test]
-fn the_types_of_serde_json_come_back_in_both_forms() {
+fn the_types_of_serde_json_come_back() {
     for float in [1.0, f64::INFINITY] {
         let raw = RawValue::from_string("[1, 2]".to_owned()).unwrap();
         let (raw, value, back): (Box<RawValue>, Value, f64) = again(&(raw, json!({ "a": [1, -1, 0.5, null] }), float));
@@ -192,14 +182,14 @@ fn nesting_is_bounded_in_both_forms() {
 }
 
 #[test]
-fn a_state_that_would_not_come_back_has_no_snapshot() {
+fn a_state_that_would_not_come_back_fails_its_check() {
     #[derive(Serialize, Deserialize)]
     struct Forgets {
         #[serde(skip_serializing_if = "Vec::is_empty")]
         names: Vec<String>,
     }
-    let error = saved(&Forgets { names: Vec::new() }).unwrap_err();
-    assert_eq!(error.to_string(), "the state does not come back from its snapshot: missing field `names`");
+    let error = check::<Forgets>(&mut save(&Forgets { names: Vec::new() })).unwrap_err();
+    assert_eq!(error.to_string(), "missing field `names`");
 }
 
 #[test]
@@ -210,8 +200,8 @@ fn a_newer_format_is_refused_by_its_number() {
 
 proptest! {
     #[test]
-    fn any_state_comes_back_from_the_form_that_nodes_write(state in state(), padding in 0..40_000_usize) {
+    fn any_state_comes_back_at_any_size(state in state(), padding in 0..40_000_usize) {
         let state = ("x".repeat(padding), state);
-        prop_assert_eq!(load::<(String, Any)>(&mut save_cbor(&state)).unwrap(), state);
+        prop_assert_eq!(load::<(String, Any)>(&mut save(&state)).unwrap(), state);
     }
 }

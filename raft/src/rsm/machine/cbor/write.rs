@@ -1,39 +1,28 @@
-//! Writes a state as CBOR, and notes whether JSON would hold it too.
+//! Writes a state as CBOR.
 
 use serde::ser::{self, Serialize, Serializer};
 
 use super::{DEPTH_MAX, Error, MAGIC, SOME, byte, major};
 
-/// The deepest nesting that serde_json reads by default.
-const JSON_DEPTH_MAX: usize = 127;
-
 /// A text that outgrows the buffer leaves this part of its length free for what follows it.
 const SPARE_PART: usize = 16;
 
-/// A state as CBOR.
-pub(super) struct Written {
-    pub(super) cbor: Vec<u8>,
-    /// `false` if the state has something that JSON cannot hold. With `true`, its type may still misread the JSON.
-    pub(super) fits_json: bool,
-}
-
 /// Encodes a snapshot: [`MAGIC`], and then the state.
-pub(super) fn write<T: Serialize>(state: &T) -> Result<Written, Error> {
+pub(super) fn write<T: Serialize>(state: &T) -> Result<Vec<u8>, Error> {
     write_after(MAGIC.to_vec(), state)
 }
 
 /// Appends a value to the bytes in `cbor`.
-pub(super) fn write_after<T: Serialize>(cbor: Vec<u8>, state: &T) -> Result<Written, Error> {
-    let mut writer = Writer { cbor, depth: 0, fits_json: true };
+pub(super) fn write_after<T: Serialize>(cbor: Vec<u8>, state: &T) -> Result<Vec<u8>, Error> {
+    let mut writer = Writer { cbor, depth: 0 };
     state.serialize(&mut writer)?;
-    Ok(Written { cbor: writer.cbor, fits_json: writer.fits_json })
+    Ok(writer.cbor)
 }
 
 struct Writer {
     cbor: Vec<u8>,
     /// How many arrays and maps are open.
     depth: usize,
-    fits_json: bool,
 }
 
 // Some of these methods cannot fail. They return a `Result` so that the methods of `Serializer` can end with them.
@@ -79,9 +68,6 @@ impl Writer {
     /// Begins an array or a map. Fails at a depth that could not be read again.
     fn open(&mut self, first: u8) -> Result<(), Error> {
         self.depth += 1;
-        if self.depth > JSON_DEPTH_MAX {
-            self.fits_json = false;
-        }
         if self.depth > DEPTH_MAX {
             return Err(Error::too_deep());
         }
@@ -153,12 +139,10 @@ impl Serializer for &mut Writer {
     }
 
     fn serialize_f32(self, value: f32) -> Result<(), Error> {
-        self.fits_json &= value.is_finite();
         self.fixed_item(byte::F32, &value.to_be_bytes())
     }
 
     fn serialize_f64(self, value: f64) -> Result<(), Error> {
-        self.fits_json &= value.is_finite();
         self.fixed_item(byte::F64, &value.to_be_bytes())
     }
 
@@ -187,7 +171,6 @@ impl Serializer for &mut Writer {
         let is_ambiguous = matches!(content, [byte::NULL | byte::UNDEFINED]) || content.starts_with(&SOME);
         if is_ambiguous {
             self.cbor.splice(start..start, SOME);
-            self.fits_json = false;
         }
         Ok(())
     }
@@ -298,13 +281,7 @@ impl ser::SerializeMap for &mut Writer {
     type Error = Error;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
-        let start = self.cbor.len();
-        key.serialize(&mut **self)?;
-        // JSON has only strings as keys. serde_json quotes numbers and booleans, but has no form for these.
-        if matches!(self.cbor[start..], [byte::ARRAY | byte::MAP | byte::NULL | byte::UNDEFINED, ..]) {
-            self.fits_json = false;
-        }
-        Ok(())
+        key.serialize(&mut **self)
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
