@@ -8,7 +8,6 @@ use traitwire::{
     CallContext, IDEMPOTENCY_KEY, IDEMPOTENCY_LIFETIME, IDEMPOTENT_REPLAYED, RpcError, RpcResult, find_header,
 };
 
-use crate::services::rsm::ReplyErr;
 
 /// The name that some other APIs give the header.
 static PREFIXED_KEY: HeaderName = HeaderName::from_static("x-idempotency-key");
@@ -119,12 +118,6 @@ pub(crate) fn covers_many() -> RpcError {
          request of its own"
             .to_owned(),
     )
-}
-
-/// The error for a key while the cluster cannot keep keys yet. Generated clients recognize it by its first words.
-pub(crate) fn not_available() -> ReplyErr {
-    let message = "idempotency keys are not available yet: upgrade the remaining nodes, and end any `--hold-version`";
-    ReplyErr::NotYetKnown(message.to_owned())
 }
 
 fn invalid(message: String) -> RpcError {
