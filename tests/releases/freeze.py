@@ -575,7 +575,7 @@ def write_rows(url: str, stage: str) -> Call:
 
 
 def table_file_bytes(url: str) -> int:
-    return int(ask(url, "rsm.space").get("tables", {}).get("file_bytes", 0))
+    return int(ask(url, "rsm.overview")["space"].get("tables", {}).get("file_bytes", 0))
 
 
 def take_checkpoint(url: str, log_bytes: int = CHECKPOINT_BYTES) -> None:
