@@ -44,7 +44,7 @@ impl KeyHeader {
             }
             return Ok(None);
         }
-        Self::new(key.as_bytes(), &context.headers).map(Some)
+        Self::from_header(key, &context.headers).map(Some)
     }
 
     /// The key in these headers with its lifetime, if there is one. A malformed key or lifetime is an error.
@@ -53,7 +53,16 @@ impl KeyHeader {
         if headers.get_all(&IDEMPOTENCY_KEY).iter().any(|other| other != key) {
             return Err(invalid("the call has several different idempotency keys: send one".to_owned()));
         }
-        Self::new(key.as_bytes(), headers).map(Some)
+        Self::from_header(key, headers).map(Some)
+    }
+
+    /// A proxy may join the lines of a header to a list. As a key, that list would run the command a second time.
+    fn from_header(value: &HeaderValue, headers: &HeaderMap) -> RpcResult<Self> {
+        if is_list(value.as_bytes()) {
+            let message = "`Idempotency-Key` is a list: send the header once, and put a key with commas in quotes";
+            return Err(invalid(message.to_owned()));
+        }
+        Self::new(value.as_bytes(), headers)
     }
 
     /// Checks a key, and gives it the lifetime that `headers` ask for.
@@ -71,6 +80,30 @@ impl KeyHeader {
         };
         Ok(Self { text, lifetime_s })
     }
+}
+
+/// Whether a value has several items, as `"a", "b"` does. A key without quotes may have commas, so there only a
+/// repetition such as `a, a` counts.
+fn is_list(value: &[u8]) -> bool {
+    let value = value.trim_ascii();
+    if !value.contains(&b',') {
+        return false;
+    }
+    if !value.starts_with(b"\"") {
+        let text = key_text(value);
+        return text.split_once(", ").is_some_and(|(first, rest)| rest.split(", ").all(|item| item == first));
+    }
+    let mut is_quoted = false;
+    let mut bytes = value.iter();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' if is_quoted => _ = bytes.next(),
+            b'"' => is_quoted = !is_quoted,
+            b',' if !is_quoted => return true,
+            _ => {}
+        }
+    }
+    false
 }
 
 fn parse_lifetime_s(value: &HeaderValue) -> RpcResult<u64> {
@@ -132,6 +165,23 @@ mod tests {
         let keys = keys.iter().map(|key| (&IDEMPOTENCY_KEY, *key)).chain([(&IDEMPOTENCY_LIFETIME, lifetime)]);
         let headers = keys.map(|(name, value)| (name.clone(), value.parse().unwrap())).collect();
         KeyHeader::parse(&headers).ok().map(Option::unwrap)
+    }
+
+    #[test]
+    fn lines_that_a_proxy_has_joined_are_refused() {
+        for (value, expected) in [
+            (r#""a", "a""#, None),
+            (r#""a","b""#, None),
+            (r#""k";v=1, "k";v=1"#, None),
+            ("order-17, order-17", None),
+            (r#""a, a""#, Some("a, a")),
+            (r#""a\", \"a""#, Some(r#"a", "a"#)),
+            (r#""k";v=1"#, Some(r#""k";v=1"#)),
+            ("1,1", Some("1,1")),
+            ("Lovelace, Ada", Some("Lovelace, Ada")),
+        ] {
+            assert_eq!(parse(&[value], "5").map(|key| key.text).as_deref(), expected, "{value}");
+        }
     }
 
     #[test]
