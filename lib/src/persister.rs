@@ -55,14 +55,15 @@ impl Persister {
     /// directory failed: in that case, it may hold either state after a crash.
     pub fn try_save(&self, data: &str) -> io::Result<()> {
         let _saving = self.saving.lock();
-        let directory = self.directory();
-        fs::create_dir_all(directory)?;
+        let directory = directory_of(&self.path);
+        create_directory(directory)?;
         let mut temporary = tempfile::Builder::new().prefix(".saving-").tempfile_in(directory)?;
         temporary.write_all(data.as_bytes())?;
         temporary.as_file().sync_all()?;
         temporary.persist(&self.path).map_err(|error| error.error)?;
-        // Windows cannot open a directory as a file.
-        if cfg!(windows) { Ok(()) } else { File::open(directory)?.sync_all() }
+        sync_directory(directory).map_err(|error| {
+            io::Error::new(error.kind(), format!("the state was written, but may not survive a crash: {error}"))
+        })
     }
 
     /// The last state that was saved; empty if there is none.
@@ -93,12 +94,35 @@ impl Persister {
         }
         fs::read_to_string(&self.path)
     }
+}
 
-    /// The directory of the file. The parent of a bare file name is the empty path, which cannot be opened.
-    fn directory(&self) -> &Path {
-        match self.path.parent() {
-            Some(parent) if !parent.as_os_str().is_empty() => parent,
-            _ => Path::new("."),
-        }
+/// Creates a directory and its parents. The name of each is durable only once its own parent is synced.
+fn create_directory(directory: &Path) -> io::Result<()> {
+    if directory.is_dir() {
+        return Ok(());
+    }
+    let parent = directory_of(directory);
+    if parent != directory {
+        create_directory(parent)?;
+    }
+    fs::create_dir_all(directory)?;
+    sync_directory(parent)
+}
+
+fn sync_directory(directory: &Path) -> io::Result<()> {
+    // Windows cannot open a directory as a file.
+    if cfg!(windows) {
+        return Ok(());
+    }
+    File::open(directory).and_then(|file| file.sync_all()).map_err(|error| {
+        io::Error::new(error.kind(), format!("fsync of the directory {} failed: {error}", directory.display()))
+    })
+}
+
+/// The directory that contains a path. The parent of a bare file name is the empty path, which cannot be opened.
+fn directory_of(path: &Path) -> &Path {
+    match path.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
+        _ => Path::new("."),
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use tempfile::NamedTempFile;
 
 use super::store::{Stamp, Store, Unfinished};
-use crate::publish::{IfExists, directory_of, publish};
+use crate::publish::{IfExists, directory_of, publish, sync_directory};
 
 /// How the name of a file begins until it is complete.
 const UNFINISHED: &str = ".traitwire-backup-";
@@ -106,7 +106,7 @@ pub(crate) fn create_directory(directory: &Path) -> io::Result<()> {
         create_directory(parent)?;
     }
     fs::create_dir_all(directory)?;
-    File::open(parent)?.sync_all()
+    sync_directory(parent)
 }
 
 /// Creates a temporary file for a backup or for entries. It is locked while this process lives, so that others can tell

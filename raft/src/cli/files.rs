@@ -11,6 +11,7 @@ use tempfile::NamedTempFile;
 
 pub(super) use self::edit_lock::EditLock;
 use super::failure::Failure;
+use crate::publish::NotDurable;
 pub(super) use crate::publish::{IfExists, directory_of, publish};
 
 /// How many symbolic links may lead to a file. Linux follows as many.
@@ -106,5 +107,8 @@ pub(super) fn publish_output(file: NamedTempFile, target: &Path, if_exists: IfEx
 }
 
 pub(super) fn cannot_write(path: &Path, error: &io::Error) -> Failure {
+    if error.get_ref().is_some_and(|cause| cause.is::<NotDurable>()) {
+        return Failure::new(format!("{}: {error}", path.display()));
+    }
     Failure::new(format!("cannot write {}: {error}", path.display()))
 }

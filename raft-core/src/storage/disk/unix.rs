@@ -6,7 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, Per
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use super::is_data;
+use super::{is_data, sync_directory};
 
 /// The permissions of a data directory and its files: only the owner has access.
 const DIRECTORY_MODE: u32 = 0o700;
@@ -25,7 +25,7 @@ pub(super) fn create_directory(directory: &Path) -> io::Result<()> {
     // The name of a new directory is durable once its parent is synced.
     for directory in made {
         let above = directory.parent().filter(|above| !above.as_os_str().is_empty());
-        File::open(above.unwrap_or(Path::new(".")))?.sync_all()?;
+        sync_directory(above.unwrap_or(Path::new(".")))?;
     }
     close_to_others(directory)
 }

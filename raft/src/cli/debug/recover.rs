@@ -150,5 +150,5 @@ fn copy_once(file: &Path, directory: &Path) -> io::Result<()> {
         fs::copy(file, &copy)?;
     }
     fs::File::open(&copy)?.sync_all()?;
-    fs::File::open(directory)?.sync_all()
+    crate::publish::sync_directory(directory)
 }
