@@ -6,6 +6,8 @@ use std::str::FromStr;
 use reqwest::Url;
 use traitwire::log::{Excerpt, without_password};
 
+const EXPECTED: &str = "write one URL, as http://HOST:PORT";
+
 /// The URL of a server: `http://HOST[:PORT][/PATH]`, or the same with `https`.
 ///
 /// ```
@@ -64,39 +66,44 @@ impl FromStr for ServerUrl {
     }
 }
 
-/// The parsed URL, or what is wrong with the text. [`Url::parse`] alone would silently repair many mistakes, as the
-/// WHATWG standard demands. An operator should hear about them instead.
+/// The parsed URL, or what is wrong with the text.
 fn parse_strictly(text: &str) -> Result<Url, String> {
-    let Some((scheme, rest)) = text.split_once("://") else {
-        return Err("it has no scheme: write http://HOST:PORT".to_owned());
-    };
-    if !["http", "https"].iter().any(|known| scheme.eq_ignore_ascii_case(known)) {
-        return Err(format!("the scheme `{}` is not supported: write http://HOST:PORT", Excerpt(scheme)));
+    let url = Url::parse(text).map_err(|error| format!("{error}: {EXPECTED}"))?;
+    // In `localhost:7101`, the parser takes the host for a scheme.
+    if url.cannot_be_a_base() {
+        return Err(format!("it has no scheme: {EXPECTED}"));
     }
-    if let Some(letter) = text.chars().find(|letter| letter.is_whitespace() || letter.is_control() || *letter == '\\') {
-        return Err(format!("it contains {letter:?}"));
+    if !matches!(url.scheme(), "http" | "https") {
+        return Err(format!("the scheme `{}` is not supported: {EXPECTED}", Excerpt(url.scheme())));
     }
-    if rest.split([',', ';']).skip(1).any(|further| further.contains("://")) {
-        return Err("it has several URLs where one is expected. Options that take a list need commas".to_owned());
-    }
-    let (authority, _) = rest.split_once(['/', '?', '#']).unwrap_or((rest, ""));
-    if authority.is_empty() || authority.starts_with(':') {
-        return Err("it has no host: write http://HOST:PORT".to_owned());
-    }
-    if authority.contains('@') {
-        return Err("a user name or password is not supported".to_owned());
-    }
-    if authority.ends_with(':') {
-        return Err("the port is missing after `:`".to_owned());
-    }
-    let url = Url::parse(text).map_err(|error| error.to_string())?;
     if url.query().is_some() || url.fragment().is_some() {
         return Err("a query or fragment is not supported".to_owned());
     }
-    if url.port_or_known_default() == Some(0) {
+    if url.port() == Some(0) {
         return Err("no server can be reached at port 0: write a port from 1 to 65535".to_owned());
     }
+    if url.path().split([',', ';']).skip(1).any(|further| further.contains("://")) {
+        return Err("it has several URLs where one is expected. Options that take a list need commas".to_owned());
+    }
+    check_spelling(text)?;
     Ok(url)
+}
+
+/// Refuses what [`Url::parse`] repairs in silence. The log stores a URL as it was written, and every member must be
+/// able to use that text.
+fn check_spelling(text: &str) -> Result<(), String> {
+    if let Some(letter) = text.chars().find(|letter| letter.is_whitespace() || letter.is_control() || *letter == '\\') {
+        return Err(format!("it contains {letter:?}"));
+    }
+    let (_scheme, rest) = text.split_once(':').unwrap_or_default();
+    let authority = rest.strip_prefix("//").and_then(|rest| rest.split('/').next()).unwrap_or_default();
+    if authority.contains('@') {
+        return Err("a user name or password is not supported".to_owned());
+    }
+    if authority.is_empty() || authority.ends_with(':') {
+        return Err(format!("the host or the port is missing: {EXPECTED}"));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -123,25 +130,27 @@ mod tests {
     #[test]
     fn invalid_urls_are_reported_with_the_url_and_the_reason() {
         for (text, reason) in [
-            ("", "no scheme"),
-            ("127.0.0.1:7101", "no scheme"),
-            ("localhost", "no scheme"),
-            ("http:/a:1", "no scheme"),
+            ("", EXPECTED),
+            ("127.0.0.1:7101", EXPECTED),
+            ("localhost", EXPECTED),
+            ("localhost:7101", "no scheme"),
+            ("http:/a:1", "is missing"),
             ("ftp://a:1", "`ftp` is not supported"),
             ("etcd://a:1", "`etcd` is not supported"),
             ("unix:///run/a", "`unix` is not supported"),
-            ("://a", "`` is not supported"),
-            ("http://", "no host"),
-            ("http://:7101", "no host"),
-            ("http:///a", "no host"),
+            ("://a", EXPECTED),
+            ("http://", "empty host"),
+            ("http://:7101", "empty host"),
+            ("http:///a", "is missing"),
             ("http://a:", "port is missing"),
-            ("http://a:1,http://b:1", "several URLs"),
+            ("http://a:1,http://b:1", "write one URL"),
+            ("http://a:1/,http://b:1/", "several URLs"),
             ("http://a:0", "port 0"),
             ("http://a:70000", "invalid port"),
             ("http://a:-1", "invalid port"),
             ("http://a:x", "invalid port"),
-            ("http://a b:1", "contains ' '"),
-            (" http://a:1", "not supported"),
+            ("http://a:1/a b", "contains ' '"),
+            (" http://a:1", "contains ' '"),
             ("http://a:1\n", "contains '\\n'"),
             ("http://a\\b", "contains '\\\\'"),
             ("http://u:p@a:1", "user name"),

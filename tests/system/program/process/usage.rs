@@ -32,7 +32,7 @@ async fn wrong_arguments_are_usage_errors_that_touch_nothing() {
         (&["serve", "--peers", "1=grpc://a:1"], "`grpc` is not supported"),
         (&["serve", "--peers", "1=http://a:0"], "port 0"),
         (&["serve", "--peers", "1=http://a:65536"], "invalid port"),
-        (&["serve", "--peers", "1=http://"], "no host"),
+        (&["serve", "--peers", "1=http://"], "empty host"),
         (&["serve", "--listen", "127.0.0.1:65536"], "`65536` is not a valid port"),
         (&["serve", "--listen", "7101"], "HOST:PORT"),
         (&["serve", "--listen", "http://127.0.0.1:7101"], "HOST:PORT"),
