@@ -87,6 +87,6 @@ impl Credentials {
 /// Quotes a path or a name as a single shell word.
 pub(super) fn quoted(word: impl AsRef<Path>) -> String {
     let text = word.as_ref().display().to_string();
-    let is_plain = |character: char| character.is_ascii_alphanumeric() || "/._-".contains(character);
-    if text.chars().all(is_plain) { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    let quoted = shlex::Quoter::new().allow_nul(true).quote(&text);
+    quoted.expect("only a NUL can be refused").into_owned()
 }

@@ -2,6 +2,7 @@
 
 use clap::builder::{PossibleValue, StyledStr};
 use clap::{Arg, Command};
+use textwrap::WordSplitter;
 
 use super::describe::groups;
 use crate::program_name::program_name;
@@ -104,21 +105,8 @@ fn wrapped_line(line: &str, columns: usize) -> String {
     if line.starts_with(' ') || line.split(' ').next() == Some(program_name()) {
         return line.to_owned();
     }
-    let mut text = String::new();
-    let mut column = 0;
-    for word in line.split(' ') {
-        let width = word.chars().count();
-        if column > 0 && column + 1 + width > columns {
-            text.push('\n');
-            column = 0;
-        } else if column > 0 {
-            text.push(' ');
-            column += 1;
-        }
-        text.push_str(word);
-        column += width;
-    }
-    text
+    // An option such as `--token-file`, or a long URL, stays whole.
+    textwrap::fill(line, textwrap::Options::new(columns).break_words(false).word_splitter(WordSplitter::NoHyphenation))
 }
 
 #[cfg(test)]
