@@ -9,7 +9,7 @@ use serde_json::Value;
 use traitwire::log::Excerpt;
 use traitwire_schema::nearest;
 
-use super::document::{Document, Member};
+use super::document::{Member, members, with_value};
 use super::settings::Settings;
 use crate::cli::failure::Failure;
 use crate::cli::files::{EditLock, replace};
@@ -20,7 +20,7 @@ const WITHOUT_DEFAULT: [&str; 6] = ["image", "pull-secret", "machines", "storage
 const IGNORED_KEYS: [&str; 4] = ["$schema", "$comment", "_comment", "//"];
 
 pub(super) struct SettingsFile {
-    document: Document,
+    text: String,
     pub(super) settings: Settings,
 }
 
@@ -40,48 +40,43 @@ impl SettingsFile {
     }
 
     fn parse(text: String) -> Result<Self, String> {
-        let document = Document::parse(text)?;
         let command = AsOptions::command();
         let options: Vec<_> = command.get_arguments().filter_map(clap::Arg::get_long).collect();
         let mut settings = Settings::default();
         let mut lines = BTreeMap::new();
-        for member in document.members() {
-            let Member { key, line, .. } = member;
+        for Member { key, line, json } in members(&text)? {
             if IGNORED_KEYS.contains(&key.as_str()) {
                 continue;
             }
-            let invalid = |problem: String| format!("line {line}: \"{}\" {problem}", Excerpt(key));
-            let option = options.iter().find(|option| is_key_of(key, option));
-            let option = option.ok_or_else(|| invalid(unknown(key, &options)))?;
+            let invalid = |problem: String| format!("line {line}: \"{}\" {problem}", Excerpt(&key));
+            let option = options.iter().find(|option| is_key_of(&key, option));
+            let option = option.ok_or_else(|| invalid(unknown(&key, &options)))?;
             if let Some(first) = lines.insert(option, line) {
                 return Err(invalid(format!("is already set in line {first}: remove one of the two")));
             }
-            let json = document.json_of(member);
             let setting =
                 setting(option, json).map_err(|why| invalid(format!("cannot be {}: {why}", Excerpt(json))))?;
             settings = settings.or(setting);
         }
-        Ok(Self { document, settings })
+        Ok(Self { text, settings })
     }
 
     /// Writes these changes to the file, and keeps the rest of its text.
     pub(super) fn save(path: &Path, changes: &[(String, Value)]) -> Result<(), Failure> {
         // The first reading took no lock, since a run without changes must work in a read-only directory.
         let _lock = EditLock::take(path)?;
-        let document = Self::read(path)?.edited(changes).map_err(Failure::new)?;
-        replace(path, 0o644, document.text())
+        let text = Self::read(path)?.edited(changes).map_err(Failure::new)?;
+        replace(path, 0o644, &text)
     }
 
-    fn edited(self, changes: &[(String, Value)]) -> Result<Document, String> {
-        let mut document = self.document;
+    fn edited(self, changes: &[(String, Value)]) -> Result<String, String> {
+        let mut text = self.text;
         for (option, value) in changes {
-            let text = match document.members().iter().find(|member| is_key_of(&member.key, option)) {
-                Some(member) => document.replaced(member, value),
-                None => document.appended(option, value),
-            };
-            document = Document::parse(text)?;
+            // The file keeps its own spelling of the key.
+            let key = members(&text)?.into_iter().map(|member| member.key).find(|key| is_key_of(key, option));
+            text = with_value(&text, key.as_ref().unwrap_or(option), value)?;
         }
-        Ok(document)
+        Ok(text)
     }
 }
 
@@ -171,6 +166,9 @@ mod tests {
         let file = SettingsFile::parse(r#"{ "storage": "20 GB", "backup_keep": 2 }"#.to_owned()).unwrap();
         let given = AsOptions::parse_from(["--storage=20G", "--backup-keep=3", "--nodes=5"]).settings;
         let changes = given.changes_to(&file.settings);
-        assert_eq!(file.edited(&changes).unwrap().text(), r#"{ "storage": "20 GB", "backup_keep": 3, "nodes": 5 }"#);
+        assert_eq!(
+            file.edited(&changes).unwrap(),
+            "{\n  \"storage\": \"20 GB\",\n  \"backup_keep\": 3,\n  \"nodes\": 5\n}"
+        );
     }
 }
