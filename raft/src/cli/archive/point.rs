@@ -1,29 +1,63 @@
 //! A revision or a time, as people type it. What could mean two moments is refused.
+//!
+//! So a time must match one of the formats here. A parser of free text, as GNU `date` has it, would pick a meaning for
+//! `05/01/2030` and `CST`, and read `1h 30m ago` as a time in the future.
 
-mod spelling;
 #[cfg(test)]
 mod tests;
 
-use time::{Date, Duration, Month, OffsetDateTime, Time, UtcOffset};
+use std::time::Duration;
 
-use self::spelling::{plain, with_numeric_date};
+use jiff::Timestamp;
+use jiff::fmt::strtime::{self, BrokenDownTime};
+use jiff::tz::{Offset, TimeZone};
+
 use crate::archive::moment::Point;
 use crate::cli::output::note;
 
-const FORMS: &str = "write a revision such as 4711, or a time such as 09:41:54Z, '2030-05-17 11:41+02:00' or '10m ago'";
+const FORMS: &str = "write a revision such as 4711, or a time such as 09:41:54Z, '2030-05-17 11:41+02:00' or '10m ago'. \
+    A date begins with its year and needs a time, and a zone is Z or an offset: other forms could be misread";
+
+/// What may stand before and after the time of day and its zone. The text is in lower case, and a space in a format
+/// matches any number of spaces.
+const DATES: [(&str, &str); 14] = [
+    ("%Y-%m-%dt", ""),
+    ("", ""),
+    ("today ", ""),
+    (YESTERDAY, ""),
+    ("%Y-%m-%d ", ""),
+    ("%Y/%m/%d ", ""),
+    // `date`, in the English locales.
+    ("%a %b %d ", " %Y"),
+    ("%a %d %b ", " %Y"),
+    ("%a %d %b %Y ", ""),
+    ("%A %d %B %Y ", ""),
+    // `date -R`, and HTTP.
+    ("%a, %d %b %Y ", ""),
+    // systemd.
+    ("%a %Y-%m-%d ", ""),
+    // Browsers.
+    ("%a %b %d %Y ", ""),
+    ("%B %d, %Y, ", ""),
+];
+const YESTERDAY: &str = "yesterday ";
+const CLOCKS: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S%.f %p", "%I:%M %p"];
+const ZONES: [&str; 8] = [" z", " utc", " gmt", " %:::z", " %z", " utc%:::z", " gmt%z", NO_ZONE];
+const NO_ZONE: &str = "";
+/// The name of a backup, which has no colons.
+const BACKUP_FORMAT: &str = "%Y-%m-%dt%H%M%S.%fz";
 
 /// The names of log files fill their revisions with zeros up to this length.
 const PADDED_REVISION_DIGITS: usize = 16;
 /// A Unix time of this length is in milliseconds. In seconds, it would be after the year 9999.
 const UNIX_MILLISECONDS_DIGITS: usize = 13;
 /// A revision may be meant as a Unix time if that would be this close to the present.
-const UNIX_TIME_DISTANCE_MAX: Duration = Duration::days(365);
+const UNIX_TIME_DISTANCE_MAX: Duration = Duration::from_hours(365 * 24);
 
 /// Parses the value of an option.
 pub(in crate::cli) fn point(text: &str) -> Result<Point, String> {
-    let is_utc_at = |time| UtcOffset::local_offset_at(time).is_ok_and(UtcOffset::is_utc);
-    let now = OffsetDateTime::now_utc();
-    let point = parse(text, now, is_utc_at)?;
+    let now = Timestamp::now();
+    let point = parse(text, now, &TimeZone::system())?;
     if let Some(doubt) = doubt(text, now) {
         note(format_args!("warning: {doubt}"));
     }
@@ -32,9 +66,10 @@ pub(in crate::cli) fn point(text: &str) -> Result<Point, String> {
 
 /// Says how a valid text is read, if people write it for something else too. Scripts may rely on that reading, so the
 /// text is not refused.
-fn doubt(text: &str, now: OffsetDateTime) -> Option<String> {
+fn doubt(text: &str, now: Timestamp) -> Option<String> {
     let text = text.trim();
-    if unix_time(text).is_some_and(|time| (time - now).abs() <= UNIX_TIME_DISTANCE_MAX) && is_number(text) {
+    let is_near = |time: Timestamp| time.duration_since(now).unsigned_abs() <= UNIX_TIME_DISTANCE_MAX;
+    if is_number(text) && unix_time(text).is_some_and(is_near) {
         return Some(format!("{text} is read as a revision: for a Unix time, write @{text}"));
     }
     let mut words = text.split(|character: char| !character.is_alphabetic());
@@ -44,8 +79,8 @@ fn doubt(text: &str, now: OffsetDateTime) -> Option<String> {
     None
 }
 
-/// `is_utc_at` says whether the clocks of this machine show UTC at a time.
-fn parse(text: &str, now: OffsetDateTime, is_utc_at: impl Fn(OffsetDateTime) -> bool) -> Result<Point, String> {
+/// `local` is the time zone of this machine.
+fn parse(text: &str, now: Timestamp, local: &TimeZone) -> Result<Point, String> {
     let text = plain(text);
     if is_number(&text) {
         if text.len() > 1 && text.starts_with('0') && text.len() != PADDED_REVISION_DIGITS {
@@ -58,12 +93,33 @@ fn parse(text: &str, now: OffsetDateTime, is_utc_at: impl Fn(OffsetDateTime) -> 
     } else if let Some(number) = text.strip_prefix('@') {
         unix_time(number).ok_or(FORMS)?
     } else if let Some(span) = span_before_now(&text) {
-        before(now, span.trim()).ok_or(FORMS)?
+        let span = humantime::parse_duration(span.trim()).map_err(|_| FORMS)?;
+        now.checked_sub(span).map_err(|_| FORMS)?
     } else {
-        parse_time(&with_numeric_date(&text)?, now, is_utc_at)?
+        Typed::parse(&text).ok_or(FORMS)?.resolve(now, local)?
     };
-    let date_ms = u64::try_from(time.unix_timestamp_nanos() / 1_000_000);
-    date_ms.map(Point::Date).map_err(|_| "this is before 1970".to_owned())
+    u64::try_from(time.as_millisecond()).map(Point::Date).map_err(|_| "this is before 1970".to_owned())
+}
+
+/// The text in lower case, with single spaces, and without what surrounds a moment where Traitwire prints it.
+fn plain(text: &str) -> String {
+    // Browsers put a narrow no-break space before `PM`.
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ").to_ascii_lowercase();
+    // `jq` prints a date with its quotes.
+    let mut text = text.trim_matches('"');
+    // Brackets only repeat something after a revision or an offset. Elsewhere they may hold the only zone.
+    if let Some((before, _)) = text.strip_suffix(')').and_then(|text| text.split_once(" ("))
+        && ["revision ", "gmt+", "gmt-"].iter().any(|part| before.contains(part))
+    {
+        text = before;
+    }
+    if let Some(revision) = text.strip_prefix("revision ").filter(|revision| is_number(revision)) {
+        text = revision;
+    }
+    if let Some(path) = text.strip_suffix(".backup") {
+        text = path.rsplit('/').next().unwrap_or(path);
+    }
+    text.to_owned()
 }
 
 fn is_number(text: &str) -> bool {
@@ -77,133 +133,61 @@ fn span_before_now(text: &str) -> Option<&str> {
 }
 
 /// Reads the seconds since 1970, which may have a fraction, or the milliseconds.
-fn unix_time(text: &str) -> Option<OffsetDateTime> {
-    let (seconds, fraction) = text.split_once('.').unwrap_or((text, "0"));
-    if !is_number(seconds) || !is_number(fraction) {
-        return None;
+fn unix_time(text: &str) -> Option<Timestamp> {
+    if is_number(text) && text.len() == UNIX_MILLISECONDS_DIGITS {
+        return Timestamp::from_millisecond(text.parse().ok()?).ok();
     }
-    let date_ms: u64 = if is_number(text) && text.len() == UNIX_MILLISECONDS_DIGITS {
-        text.parse().ok()?
-    } else {
-        format!("{seconds}{fraction:0<3.3}").parse().ok()?
-    };
-    OffsetDateTime::from_unix_timestamp_nanos(i128::from(date_ms) * 1_000_000).ok()
+    Timestamp::strptime("%s%.f", text).ok()
 }
 
-fn before(now: OffsetDateTime, span: &str) -> Option<OffsetDateTime> {
-    now.checked_sub(humantime::parse_duration(span).ok()?.try_into().ok()?)
+/// A time that matches a format. It may lack its date or its zone.
+struct Typed {
+    fields: BrokenDownTime,
+    /// The parts of the format, from `DATES` and `ZONES`.
+    date: &'static str,
+    zone: &'static str,
 }
 
-fn parse_time(
-    text: &str,
-    now: OffsetDateTime,
-    is_utc_at: impl Fn(OffsetDateTime) -> bool,
-) -> Result<OffsetDateTime, String> {
-    let (day, rest) = split_day(text)?;
-    let (clock, offset) = split_zone(rest)?;
-    let time = parse_clock(clock).ok_or(FORMS)?;
-    let today = now.to_offset(offset.unwrap_or(UtcOffset::UTC)).date();
-    let date = match day {
-        Day::On(date) => date,
-        Day::Unnamed | Day::Today => today,
-        Day::Yesterday => today - Duration::DAY,
-    };
-    let typed = date.with_time(time).assume_offset(offset.unwrap_or(UtcOffset::UTC));
-    // Traitwire prints UTC, and the clock on the wall may show another zone.
-    if offset.is_none() && !is_utc_at(typed) {
-        return Err("this could be UTC or local time: add Z for UTC, or an offset such as +02:00".to_owned());
-    }
-    if day == Day::Unnamed && typed > now {
-        return Err("today, this time is yet to come: add the date, or `yesterday` before it".to_owned());
-    }
-    Ok(typed)
-}
-
-#[derive(Clone, Copy, PartialEq)]
-enum Day {
-    Unnamed,
-    Today,
-    Yesterday,
-    On(Date),
-}
-
-/// Takes the day from the beginning of a text in lower case.
-fn split_day(text: &str) -> Result<(Day, &str), String> {
-    let first_word = text.split(' ').next().unwrap_or_default();
-    let (day, rest) = if let Some(rest) = text.strip_prefix("today") {
-        (Day::Today, rest)
-    } else if let Some(rest) = text.strip_prefix("yesterday") {
-        (Day::Yesterday, rest)
-    } else if matches!(text.get(4..5), Some("-" | "/")) && is_number(&text[..4]) {
-        let (date, rest) = text.split_once(['t', ' ', '_']).unwrap_or((text, ""));
-        (Day::On(parse_date(date).ok_or("there is no such day")?), rest)
-    } else if !first_word.contains(':') && first_word.contains(['/', '.', '-']) {
-        return Err("the order of this date could be misread: write year, month and day, as in 2030-05-17".to_owned());
-    } else {
-        (Day::Unnamed, text)
-    };
-    if day != Day::Unnamed && rest.trim().is_empty() {
-        return Err("this could be the beginning or the end of the day: add a time, such as 00:00Z".to_owned());
-    }
-    Ok((day, rest.trim()))
-}
-
-fn parse_date(text: &str) -> Option<Date> {
-    let mut parts = text.splitn(3, ['-', '/']);
-    let year = parts.next()?.parse().ok()?;
-    let month = Month::try_from(parts.next()?.parse::<u8>().ok()?).ok()?;
-    Date::from_calendar_date(year, month, parts.next()?.parse().ok()?).ok()
-}
-
-/// Takes the zone from the end of a time.
-fn split_zone(text: &str) -> Result<(&str, Option<UtcOffset>), String> {
-    fn without_utc(text: &str) -> Option<&str> {
-        ["z", "utc", "gmt"].iter().find_map(|name| text.trim_end().strip_suffix(name))
-    }
-    if let Some(sign_at) = text.find(['+', '-']) {
-        let (clock, offset) = text.split_at(sign_at);
-        return Ok((without_utc(clock).unwrap_or(clock), Some(parse_offset(offset).ok_or(FORMS)?)));
-    }
-    let last_word = text.rsplit(' ').next().unwrap_or_default();
-    let is_name = last_word.starts_with(char::is_alphabetic) && !["z", "utc", "gmt", "am", "pm"].contains(&last_word);
-    if is_name && text.contains(':') {
-        return Err("the name of a zone can mean several: write Z for UTC, or an offset such as +02:00".to_owned());
-    }
-    Ok(without_utc(text).map_or((text, None), |clock| (clock, Some(UtcOffset::UTC))))
-}
-
-/// Reads `+02:00`, `-0530` or `+2`.
-fn parse_offset(text: &str) -> Option<UtcOffset> {
-    let (sign, digits) = text.split_at(1);
-    let (hours, minutes) = match digits.split_once(':') {
-        Some(parts) => parts,
-        None if digits.len() == 4 => digits.split_at_checked(2)?,
-        None => (digits, "0"),
-    };
-    let sign = if sign == "-" { -1 } else { 1 };
-    let hours = i8::try_from(hours.parse::<u8>().ok()?).ok()?;
-    let minutes = i8::try_from(minutes.parse::<u8>().ok()?).ok()?;
-    UtcOffset::from_hms(sign * hours, sign * minutes, 0).ok()
-}
-
-/// Reads `9:41`, `09:41:54.250` or `9:41 pm`.
-fn parse_clock(text: &str) -> Option<Time> {
-    let text = text.trim();
-    let digits = text.strip_suffix("am").or(text.strip_suffix("pm")).unwrap_or(text).trim_end();
-    let mut parts = digits.splitn(3, ':');
-    let mut hour: u8 = parts.next()?.parse().ok()?;
-    let minute = parts.next().filter(|minute| minute.len() == 2)?.parse().ok()?;
-    let seconds = parts.next().unwrap_or("0");
-    let (second, fraction) = seconds.split_once(['.', ',']).unwrap_or((seconds, "0"));
-    if digits.len() < text.len() {
-        if !(1..=12).contains(&hour) {
+impl Typed {
+    fn parse(text: &str) -> Option<Self> {
+        // The formats would read `9:4` as 09:04, but it may be 09:40 without its last digit.
+        if text.split(':').skip(1).any(|part| !part.get(..2).is_some_and(is_number)) {
             return None;
         }
-        hour = hour % 12 + if text.ends_with("pm") { 12 } else { 0 };
+        if let Ok(fields) = strtime::parse(BACKUP_FORMAT, text) {
+            return Some(Self { fields, date: BACKUP_FORMAT, zone: "z" });
+        }
+        for (date, year) in DATES {
+            for clock in CLOCKS {
+                for zone in ZONES {
+                    if let Ok(fields) = strtime::parse([date, clock, zone, year].concat(), text) {
+                        return Some(Self { fields, date, zone });
+                    }
+                }
+            }
+        }
+        None
     }
-    if !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
-        return None;
+
+    fn resolve(&self, now: Timestamp, local: &TimeZone) -> Result<Timestamp, String> {
+        let invalid = |error: jiff::Error| format!("there is no such time: {error}");
+        let offset = self.fields.offset().unwrap_or(Offset::UTC);
+        let today = offset.to_datetime(now).date();
+        let date = match self.fields.year() {
+            // This also fails if the day of the week is not that of the date.
+            Some(_) => self.fields.to_date().map_err(invalid)?,
+            None if self.date == YESTERDAY => today.yesterday().map_err(invalid)?,
+            None => today,
+        };
+        let clock = self.fields.to_time().map_err(invalid)?;
+        let time = offset.to_timestamp(date.to_datetime(clock)).map_err(invalid)?;
+        // Traitwire prints UTC, and the clock on the wall may show another zone.
+        if self.zone == NO_ZONE && local.to_offset(time) != Offset::UTC {
+            return Err("this could be UTC or local time: add Z for UTC, or an offset such as +02:00".to_owned());
+        }
+        if self.date.is_empty() && time > now {
+            return Err("today, this time is yet to come: add the date, or `yesterday` before it".to_owned());
+        }
+        Ok(time)
     }
-    let milli = format!("{fraction:0<3}")[..3].parse().ok()?;
-    Time::from_hms_milli(hour, minute, second.parse().ok()?, milli).ok()
 }
