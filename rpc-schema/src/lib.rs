@@ -71,6 +71,7 @@ mod service_index;
 mod since;
 #[cfg(feature = "documents")]
 pub mod testing;
+#[cfg(feature = "text")]
 #[doc(hidden)]
 pub mod text;
 mod validate;

@@ -1,11 +1,14 @@
-//! Text as people save it: the one reader for files that somebody has written or edited.
+//! The one reader for files that people write. A byte order mark selects UTF-16, and all else is UTF-8. The mark is not
+//! part of the text, and malformed bytes are an error.
 
 use std::borrow::Cow;
-use std::io::{self, ErrorKind};
+use std::io::{self, BufRead, ErrorKind, Read};
 use std::path::Path;
 
-/// The byte order mark in UTF-8, with which editors on Windows begin a file.
-pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
+
+/// How much text a [`Reader`] holds.
+const BUFFER_BYTES: usize = 8 << 10;
 
 /// Reads a file with [`decode`].
 ///
@@ -15,117 +18,184 @@ pub fn read(path: &Path) -> io::Result<String> {
     decode(&std::fs::read(path)?).map(Cow::into_owned)
 }
 
-/// The text in UTF-8, or in UTF-16 with a byte order mark. The mark is left out, and line ends stay as they are.
+/// The text in these bytes. Line ends stay as they are.
 ///
 /// # Errors
-/// For any other encoding.
+/// If a byte is malformed. The error names its line, and quotes nothing.
 pub fn decode(bytes: &[u8]) -> io::Result<Cow<'_, str>> {
-    let invalid = |why: &str| io::Error::new(ErrorKind::InvalidData, format!("{why}: save it as UTF-8"));
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (units, rest) = bytes.as_chunks();
-        let text: Option<String> = char::decode_utf16(units.iter().copied().map(unit)).map(Result::ok).collect();
-        match text {
-            // UTF-32 can begin with the same byte order mark, and then decodes to a text with zeros.
-            Some(text) if rest.is_empty() && !text.contains('\0') => Ok(Cow::Owned(text)),
-            _ => Err(invalid("this is UTF-32, or damaged UTF-16")),
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+    if is_malformed {
+        let valid = text.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default();
+        return Err(malformed(valid.split('\n').count(), encoding));
+    }
+    Ok(text)
+}
+
+/// The length of the byte order mark before a message, which must be UTF-8; 0 if there is none.
+///
+/// # Errors
+/// The name of the encoding, if the mark is that of another one.
+pub fn utf8_mark_bytes(message: &[u8]) -> Result<usize, &'static str> {
+    match Encoding::for_bom(message) {
+        None => Ok(0),
+        Some((encoding, bytes)) if encoding == UTF_8 => Ok(bytes),
+        Some((encoding, _)) => Err(encoding.name()),
+    }
+}
+
+/// The lines of a text, which end with LF, CRLF or CR.
+pub fn lines(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().flat_map(|line| line.split('\r'))
+}
+
+/// The message of an error, without the value that serde quotes in it. That value may be a secret.
+pub fn json_error(error: &serde_json::Error) -> String {
+    let message = error.to_string();
+    if let Some((found, expected)) = message.rsplit_once(", expected ")
+        && found.starts_with("invalid ")
+        && let Some((kind, _value)) = found.split_once(['"', '`'])
+    {
+        return format!("{}, expected {expected}", kind.trim_end());
+    }
+    message
+}
+
+/// [`decode`] for input of any size: it gives the text as UTF-8, up to the first malformed byte. Then it fails with
+/// [`ErrorKind::InvalidData`]. The reader of `encoding_rs_io` would replace that byte in silence.
+#[expect(missing_debug_implementations, reason = "the text may be secret")]
+pub struct Reader<R> {
+    input: R,
+    decoder: Decoder,
+    /// Whole characters, of which `consumed` bytes have been read.
+    text: String,
+    consumed: usize,
+    /// The line at the end of `text`.
+    line: usize,
+    state: State,
+}
+
+/// What follows the text that a [`Reader`] holds.
+enum State {
+    Open,
+    Ended,
+    Malformed,
+}
+
+impl<R: BufRead> Reader<R> {
+    /// Reads nothing yet.
+    pub fn new(input: R) -> Self {
+        let text = String::with_capacity(BUFFER_BYTES);
+        Self { input, decoder: UTF_8.new_decoder(), text, consumed: 0, line: 1, state: State::Open }
+    }
+
+    fn decode_more(&mut self) -> io::Result<()> {
+        let bytes = self.input.fill_buf()?;
+        let is_last = bytes.is_empty();
+        self.text.clear();
+        self.consumed = 0;
+        let (result, read) = self.decoder.decode_to_string_without_replacement(bytes, &mut self.text, is_last);
+        self.input.consume(read);
+        self.line += self.text.matches('\n').count();
+        self.state = match result {
+            DecoderResult::Malformed(..) => State::Malformed,
+            DecoderResult::InputEmpty if is_last => State::Ended,
+            DecoderResult::InputEmpty | DecoderResult::OutputFull => State::Open,
+        };
+        Ok(())
+    }
+}
+
+impl<R: BufRead> BufRead for Reader<R> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        while self.consumed == self.text.len() {
+            match self.state {
+                State::Open => self.decode_more()?,
+                State::Ended => break,
+                State::Malformed => return Err(malformed(self.line, self.decoder.encoding())),
+            }
         }
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ if is_utf16(bytes) => Err(invalid("this is UTF-16 without a byte order mark")),
-        _ => {
-            let bytes = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes);
-            std::str::from_utf8(bytes).map(Cow::Borrowed).map_err(|error| {
-                let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
-                invalid(&format!("line {line} is not UTF-8"))
-            })
-        }
+        Ok(&self.text.as_bytes()[self.consumed..])
+    }
+
+    fn consume(&mut self, bytes: usize) {
+        self.consumed += bytes;
     }
 }
 
-/// Whether a text begins as UTF-16 does: with its byte order mark, or with two ASCII characters of two bytes each.
-pub fn is_utf16(bytes: &[u8]) -> bool {
-    // 9 is the tab and 126 the tilde: the range has all ASCII characters that a text uses.
-    matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [9..=126, 0, 9..=126, 0, ..] | [0, 9..=126, 0, 9..=126, ..])
-}
-
-/// The message for a text that is not the expected JSON. serde only says what it has expected, so this adds what a
-/// person has written there instead.
-pub fn json_mistake(text: &str, error: &serde_json::Error) -> String {
-    if text.trim().is_empty() {
-        return "it is empty".to_owned();
-    }
-    match json_syntax_hint(text, error) {
-        Some(hint) => format!("{error}: {hint}"),
-        None => error.to_string(),
+impl<R: BufRead> Read for Reader<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let bytes = self.fill_buf()?.read(buffer)?;
+        self.consume(bytes);
+        Ok(bytes)
     }
 }
 
-/// Names the usual mistakes, by what stands at the position of a syntax error.
-pub fn json_syntax_hint(text: &str, error: &serde_json::Error) -> Option<&'static str> {
-    if !error.is_syntax() {
-        return None;
-    }
-    let line = text.lines().nth(error.line().saturating_sub(1))?;
-    // Columns count bytes, from 1.
-    let found = line.get(error.column().saturating_sub(1)..)?.chars().next()?;
-    match found {
-        '/' | '#' => Some("JSON has no comments"),
-        '`' => Some("remove the fence of the Markdown block"),
-        '“' | '”' | '„' | '‘' | '’' | '\'' => Some("JSON needs straight double quotes"),
-        '\u{a0}' => Some("this is a no-break space, as web pages have them"),
-        _ => None,
-    }
+fn malformed(line: usize, encoding: &'static Encoding) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, format!("line {line} is not valid {}: save it as UTF-8", encoding.name()))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::BufReader;
+
     use super::*;
 
-    const TEXT: &str = "{\"a\":\"grün 🌲\"}\r\n";
+    const TEXT: &str = "{\"a\":\"grün 🌲\"}\r\n\u{feff}";
 
-    fn utf16(mark: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
-        format!("{mark}{TEXT}").encode_utf16().flat_map(bytes).collect()
+    fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        format!("\u{feff}{text}").encode_utf16().flat_map(bytes).collect()
+    }
+
+    /// The result of `decode`, which must also be that of a `Reader`, wherever its input is cut into pieces.
+    fn decoded(bytes: &[u8]) -> Result<String, String> {
+        let whole = decode(bytes).map(Cow::into_owned).map_err(|error| error.to_string());
+        for piece_bytes in [1, 3, 4 * BUFFER_BYTES] {
+            let streamed = io::read_to_string(Reader::new(BufReader::with_capacity(piece_bytes, bytes)));
+            assert_eq!(streamed.map_err(|error| error.to_string()), whole, "pieces of {piece_bytes}");
+        }
+        whole
     }
 
     #[test]
     fn the_forms_of_windows_give_the_same_text() {
-        let marked = format!("\u{feff}{TEXT}").into_bytes();
-        for bytes in [TEXT.into(), marked, utf16("\u{feff}", u16::to_le_bytes), utf16("\u{feff}", u16::to_be_bytes)] {
-            assert_eq!(decode(&bytes).unwrap(), TEXT);
+        for text in ["", "\u{fffd}", TEXT, &TEXT.repeat(BUFFER_BYTES / 16)] {
+            let marked = format!("\u{feff}{text}").into_bytes();
+            for bytes in [text.into(), marked, utf16(text, u16::to_le_bytes), utf16(text, u16::to_be_bytes)] {
+                assert_eq!(decoded(&bytes).as_deref(), Ok(text));
+            }
         }
     }
 
     #[test]
-    fn the_usual_mistakes_in_json_are_named() {
-        for (text, expected) in [
-            ("\n", "it is empty"),
-            ("// why\n{}", "line 1 column 1: JSON has no comments"),
-            ("{\"ä\": 1 # why\n}", "JSON has no comments"),
-            ("```json\n{}\n```", "remove the fence of the Markdown block"),
-            ("{\n“a”: 1}", "line 2 column 1: JSON needs straight double quotes"),
-            ("{\u{a0}}", "as web pages have them"),
-            ("[1,]", "trailing comma at line 1 column 4"),
-        ] {
-            let error = serde_json::from_str::<serde_json::Value>(text).unwrap_err();
-            let message = json_mistake(text, &error);
-            assert!(message.ends_with(expected), "{text}: {message}");
-        }
-    }
-
-    #[test]
-    fn other_encodings_are_named() {
-        let cut = utf16("\u{feff}", u16::to_le_bytes)[..7].to_vec();
+    fn malformed_bytes_are_refused_with_their_line() {
         for (bytes, expected) in [
-            (utf16("", u16::to_le_bytes), "UTF-16 without a byte order mark"),
-            (utf16("", u16::to_be_bytes), "UTF-16 without a byte order mark"),
-            (cut, "damaged UTF-16"),
-            (b"\xff\xfe\0\0a\0\0\0".to_vec(), "UTF-32"),
-            (b"{\n\"gr\xfcn\"".to_vec(), "line 2 is not UTF-8"),
+            (&b"{\n\"gr\xfcn\""[..], "line 2 is not valid UTF-8"),
+            (b"\xef\xbb\xbfgr\xfcn", "line 1 is not valid UTF-8"),
+            (b"a\r\nb\r\n\xf0\x9f", "line 3 is not valid UTF-8"),
+            (b"\xef\xbb", "line 1 is not valid UTF-8"),
+            (b"\xff\xfea\0\n\0b", "line 2 is not valid UTF-16LE"),
+            (b"\xfe\xff\xd8\x3c\0a", "line 1 is not valid UTF-16BE"),
         ] {
-            let error = decode(&bytes).unwrap_err().to_string();
-            assert!(error.contains(expected), "{error}");
+            assert_eq!(decoded(bytes), Err(format!("{expected}: save it as UTF-8")));
+        }
+    }
+
+    #[test]
+    fn all_line_ends_give_the_same_lines() {
+        for end in ["\n", "\r\n", "\r"] {
+            assert_eq!(lines(&format!("a{end}{end}b")).collect::<Vec<_>>(), ["a", "", "b"]);
+        }
+    }
+
+    #[test]
+    fn an_error_about_json_quotes_no_value() {
+        for (json, expected) in [
+            (r#"["se\", expected cret"]"#, "invalid type: string, expected u8 at line 1 column 21"),
+            ("[4711]", "invalid value: integer, expected u8 at line 1 column 5"),
+            ("{}", "invalid type: map, expected a sequence at line 1 column 0"),
+            ("[1 2]", "expected `,` or `]` at line 1 column 4"),
+        ] {
+            assert_eq!(json_error(&serde_json::from_str::<Vec<u8>>(json).unwrap_err()), expected);
         }
     }
 }

@@ -10,7 +10,6 @@ use serde_json::Value;
 use traitwire_schema::diff::{Finding, History, Report, Style, compare};
 use traitwire_schema::grpc::Package;
 use traitwire_schema::node_services::is_node_service;
-use traitwire_schema::text::json_mistake;
 use traitwire_schema::{Allowance, BlessError, Contract, ContractLock};
 
 use super::application::{Application, command_line_of};
@@ -425,8 +424,7 @@ fn read_file(path: &Path) -> Result<Value, Failure> {
     let name = path.display();
     let text =
         traitwire_schema::text::read(path).map_err(|error| unreadable(format!("cannot read {name}: {error}")))?;
-    serde_json::from_str(&text)
-        .map_err(|error| unreadable(format!("{name} is not JSON: {}", json_mistake(&text, &error))))
+    serde_json::from_str(&text).map_err(|error| unreadable(format!("{name} is not JSON: {error}")))
 }
 
 impl Fetch {

@@ -397,7 +397,7 @@ fn certificates(file: File<'_>) -> Result<Vec<CertificateDer<'static>>, TlsError
 fn certified_key(chain: Vec<CertificateDer<'static>>, file: File<'_>) -> Result<CertifiedKey, TlsError> {
     let path = file.path;
     let Some(key) = all::<PrivateKeyDer<'static>>(file)?.into_iter().next() else {
-        if String::from_utf8_lossy(file.content).contains("BEGIN ENCRYPTED") {
+        if pem::blocks(file.content).is_ok_and(|blocks| blocks.iter().any(pem::Block::is_encrypted_key)) {
             return Err(unusable(path, &"the key is encrypted: write it without a password, with `openssl pkey`"));
         }
         return Err(TlsError::Missing { path: path.to_owned(), what: "private key" });

@@ -7,14 +7,17 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_PAD_INDIFFERENT;
 use rustls::pki_types::pem::{PemObject, SectionKind};
+use traitwire_schema::text;
 
 const BEGIN: &str = "-----BEGIN ";
 const END: &str = "-----END ";
 const DASHES: &str = "-----";
-const BYTE_ORDER_MARK: char = '\u{feff}';
+/// What the byte order mark of a file becomes when `cat` appends that file to another.
+const ZERO_WIDTH_SPACE: char = '\u{feff}';
+const ENCRYPTED_KEY: &str = "ENCRYPTED PRIVATE KEY";
 
 /// Blocks that OpenSSL writes beside keys and certificates. They grant and revoke nothing.
-const HARMLESS: [&str; 4] = ["EC PARAMETERS", "DH PARAMETERS", "ENCRYPTED PRIVATE KEY", "NEW CERTIFICATE REQUEST"];
+const HARMLESS: [&str; 4] = ["EC PARAMETERS", "DH PARAMETERS", ENCRYPTED_KEY, "NEW CERTIFICATE REQUEST"];
 
 /// The characters of a line of base64 (RFC 7468, section 2).
 const LINE_COLUMNS: usize = 64;
@@ -30,10 +33,13 @@ pub struct Block {
 
 /// Why a file cannot be read completely.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("line {line}: {problem}")]
-pub struct PemError {
-    line: usize,
-    problem: String,
+#[error("{0}")]
+pub struct PemError(String);
+
+impl PemError {
+    fn at(line: usize, problem: &str) -> Self {
+        Self(format!("line {line}: {problem}"))
+    }
 }
 
 impl Block {
@@ -47,6 +53,10 @@ impl Block {
         let base64 = STANDARD_PAD_INDIFFERENT.encode(&self.der);
         let lines: Vec<_> = base64.as_bytes().chunks(LINE_COLUMNS).map(String::from_utf8_lossy).collect();
         format!("{BEGIN}{0}{DASHES}\n{1}\n{END}{0}{DASHES}\n{2}", self.label, lines.join("\n"), self.comments)
+    }
+
+    pub(super) fn is_encrypted_key(&self) -> bool {
+        self.label == ENCRYPTED_KEY
     }
 
     /// The content, if the block holds a `T`.
@@ -67,7 +77,7 @@ impl<'a> Open<'a> {
     fn new(line: usize, label: &'a str) -> Result<Self, PemError> {
         if SectionKind::try_from(label.as_bytes()).is_err() && !HARMLESS.contains(&label) {
             let problem = format!("a block of the kind {label:?} cannot be read: convert it or remove it");
-            return Err(PemError { line, problem });
+            return Err(PemError::at(line, &problem));
         }
         Ok(Self { line, label, base64: String::new() })
     }
@@ -80,7 +90,7 @@ impl<'a> Open<'a> {
     }
 
     fn error(&self, problem: &str) -> PemError {
-        PemError { line: self.line, problem: format!("the block {:?} {problem}", self.label) }
+        PemError::at(self.line, &format!("the block {:?} {problem}", self.label))
     }
 }
 
@@ -89,17 +99,20 @@ impl<'a> Open<'a> {
 /// # Errors
 /// If the file holds a block, or a part of one, that cannot be read.
 pub fn blocks(file: &[u8]) -> Result<Vec<Block>, PemError> {
-    let text = String::from_utf8_lossy(file).trim_end_matches('\0').replace("\r\n", "\n");
+    let text =
+        text::decode(file).map_err(|error| PemError(format!("{error}. Convert binary data, such as DER, to PEM")))?;
     let mut blocks: Vec<Block> = Vec::new();
     let mut open: Option<Open<'_>> = None;
-    for (line, mut rest) in (1..).zip(text.split(['\n', '\r'])) {
-        let error = |problem: &str| Err(PemError { line, problem: problem.to_owned() });
+    for (line, mut rest) in (1..).zip(text::lines(&text)) {
+        let error = |problem: &str| Err(PemError::at(line, problem));
+        // Such a line must not pass for a comment: `>>` in PowerShell appends a block with a NUL after each letter.
         if rest.contains('\0') {
-            return error("this is UTF-16 or binary data: save the whole file as PEM, in UTF-8");
+            return error("PEM has no NUL characters: save the whole file as PEM, in UTF-8");
         }
         // Files that are joined without a line end have the end of a block and the next beginning on one line.
         loop {
-            rest = rest.trim_start_matches(|character: char| character.is_whitespace() || character == BYTE_ORDER_MARK);
+            rest =
+                rest.trim_start_matches(|character: char| character.is_whitespace() || character == ZERO_WIDTH_SPACE);
             // Inside a block, the text is either its end or more of its base64.
             if let Some(mut block) = open.take() {
                 if marker(rest, BEGIN).is_some() {
@@ -175,7 +188,6 @@ mod tests {
         for file in [
             format!("{AUTHORITY}\n{LIST}\n"),
             format!("{AUTHORITY}{LIST}"),
-            format!("{AUTHORITY}\n{LIST}\n\0"),
             format!("\u{feff}{AUTHORITY}\u{feff}{LIST}"),
             format!("{AUTHORITY}\n\u{feff}{LIST}"),
             format!("{AUTHORITY}\n\t{}", LIST.replace('\n', " \n  ")),
@@ -185,6 +197,8 @@ mod tests {
         ] {
             assert_eq!(read(&file), Ok(both.clone()), "{file:?}");
         }
+        let windows = format!("\u{feff}{AUTHORITY}\n{LIST}\n").replace('\n', "\r\n");
+        assert_eq!(read(windows.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()), Ok(both));
     }
 
     #[test]
@@ -200,11 +214,13 @@ mod tests {
             (LIST.replace("END X509 CRL", "END CERTIFICATE"), "line 4: the block \"X509 CRL\" has no end"),
             (LIST.replace("-----END X509 CRL-----", AUTHORITY), "line 4: the block \"X509 CRL\" has no end"),
             (LIST.replace('\n', "\\n"), "line 4: the block \"X509 CRL\" has no end"),
-            (utf16, "line 4: this is UTF-16 or binary data"),
+            (utf16, "line 4: PEM has no NUL characters"),
         ] {
             let error = read(format!("{AUTHORITY}\r\n{list}")).unwrap_err();
             assert!(error.starts_with(expected), "{list:?}: {error}");
         }
+        let error = read(b"\x30\x82\x01\x0a").unwrap_err();
+        assert!(error.starts_with("line 1 is not valid UTF-8") && error.contains("DER"), "{error}");
     }
 
     #[test]

@@ -292,8 +292,7 @@ impl Call {
             self.json.as_str().into()
         };
         let hint = if self.json == STANDARD_INPUT { "" } else { "; for a file, write `- < FILE` in their place" };
-        let invalid =
-            |error| not_sent(format!("the arguments are not JSON: {}{hint}", text::json_mistake(&json, &error)));
+        let invalid = |error| not_sent(format!("the arguments are not JSON: {error}{hint}"));
         serde_json::from_str(&json).map_err(invalid)
     }
 

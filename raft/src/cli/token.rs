@@ -11,7 +11,6 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use traitwire_schema::nearest;
 
-use self::file::to_hex;
 pub(super) use self::file::{Entry, Hash, MethodPermissions, Tokens, hash};
 use super::application::application;
 use super::cert::name;
@@ -204,7 +203,7 @@ impl Rotate {
         let current = tokens.tokens.iter_mut().find(|entry| entry.name == name).ok_or_else(|| file.lacks(&name))?;
         current.old = true;
         let token = generate()?;
-        let successor = Entry { sha256: to_hex(&hash(&token)), old: false, ..current.clone() };
+        let successor = Entry { sha256: hex::encode(hash(&token)), old: false, ..current.clone() };
         tokens.tokens.push(successor);
         tokens.write(&file.path)?;
         NewToken { name, token, json }.print()
@@ -256,7 +255,7 @@ impl Add {
         }
         let token = generate()?;
         let allow = MethodPermissions { query, command, methods };
-        let sha256 = to_hex(&hash(&token));
+        let sha256 = hex::encode(hash(&token));
         tokens.tokens.push(Entry { name: name.clone(), sha256, old: false, admin, viewer, read, write, allow });
         tokens.write(&file.path)?;
         NewToken { name, token, json }.print()
@@ -282,7 +281,7 @@ impl NewToken {
 pub(super) fn ensure_admin(file: &Path, name: &str, secret: &Path) -> Result<(), Failure> {
     let _lock = EditLock::take(file)?;
     let mut tokens = Tokens::read_or_default(file)?;
-    let is_known = |token: String| tokens.tokens.iter().any(|entry| entry.sha256 == to_hex(&hash(token.trim())));
+    let is_known = |token: String| tokens.tokens.iter().any(|entry| entry.sha256 == hex::encode(hash(token.trim())));
     // A file that cannot be read counts like an unknown token.
     if traitwire_schema::text::read(secret).is_ok_and(is_known) {
         return Ok(());
@@ -290,7 +289,7 @@ pub(super) fn ensure_admin(file: &Path, name: &str, secret: &Path) -> Result<(),
     let token = generate()?;
     replace(secret, 0o600, &format!("{token}\n"))?;
     tokens.tokens.retain(|entry| entry.name != name);
-    let sha256 = to_hex(&hash(&token));
+    let sha256 = hex::encode(hash(&token));
     tokens.tokens.push(Entry { name: name.to_owned(), sha256, admin: true, ..Entry::default() });
     tokens.write(file)
 }

@@ -395,10 +395,11 @@ fn read_directory(directory: &Path) -> Result<Vec<HistoryFile>, String> {
     Ok(files)
 }
 
-/// Reads one history. A byte order mark and blank lines are ignored.
+/// Reads one history. Blank lines are ignored.
 fn read_file(directory: &Path, name: &str) -> Result<HistoryFile, String> {
-    let text = std::fs::read_to_string(directory.join(name)).map_err(|error| format!("cannot be read: {error}"))?;
-    let mut lines = text.trim_start_matches('\u{feff}').lines().filter(|line| !line.trim().is_empty());
+    let text =
+        traitwire_schema::text::read(&directory.join(name)).map_err(|error| format!("cannot be read: {error}"))?;
+    let mut lines = traitwire_schema::text::lines(&text).filter(|line| !line.trim().is_empty());
     let format_line = lines.next().unwrap_or_default();
     // This refuses a file of a newer format.
     let FormatLine { format } = format::read(format_line.as_bytes(), FORMAT).map_err(|error| error.to_string())?;

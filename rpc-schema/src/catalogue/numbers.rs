@@ -82,9 +82,10 @@ impl Protocols {
 impl NumbersFile {
     /// Reads the text of the file `name`. An empty one has no numbers yet.
     pub(crate) fn parse(name: &str, text: &str) -> Result<Self, SchemaError> {
-        // Some editors begin a file with a byte order mark.
-        let text = text.trim_start_matches('\u{feff}').trim();
-        if text.is_empty() {
+        // The compiler embeds the file as it is, with its byte order mark.
+        let text = crate::text::decode(text.as_bytes());
+        let text = text.map_err(|error| SchemaError::Document(format!("{name}: {error}")))?;
+        if text.trim().is_empty() {
             return Ok(Self { format: FORMAT, services: BTreeMap::new() });
         }
         let invalid = |error| {
@@ -93,13 +94,13 @@ impl NumbersFile {
             ))
         };
         // The format is checked first, because a file of another format may not parse.
-        let document: Value = serde_json::from_str(text).map_err(invalid)?;
+        let document: Value = serde_json::from_str(&text).map_err(invalid)?;
         if let Some(found) = document.get("format").and_then(Value::as_u64)
             && found != u64::from(FORMAT)
         {
             return Err(SchemaError::Document(format!("{name} has format {found}; this binary reads format {FORMAT}")));
         }
-        serde_json::from_str(text).map_err(invalid)
+        serde_json::from_str(&text).map_err(invalid)
     }
 
     pub(crate) fn to_text(&self) -> String {

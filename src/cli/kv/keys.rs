@@ -143,9 +143,8 @@ impl Transaction {
             _ => read_file(&self.file)?,
         };
         let invalid = |why: &dyn fmt::Display| Failure::usage(format!("this is not a transaction: {why}"));
-        // The bytes may be UTF-8, or UTF-16 with a byte order mark.
         let text = text::decode(&bytes).map_err(|error| invalid(&error))?;
-        let json = serde_json::from_str(&text).map_err(|error| invalid(&text::json_mistake(&text, &error)))?;
+        let json = serde_json::from_str(&text).map_err(|error| invalid(&error))?;
         // The schema is checked before serde parses the text, because its errors name the field.
         if let Some(violation) = violations(&json).first() {
             return Err(invalid(violation));

@@ -8,7 +8,7 @@ use serde_json::json;
 use traitwire::Executed;
 use traitwire_kv::call::CallError;
 use traitwire_kv::services::kv::{Fence, Operation, OperationResult, Txn};
-use traitwire_schema::text::is_utf16;
+use traitwire_schema::text::decode;
 
 use super::keys::{changed_since, failed, write_failed};
 use super::{Options, STANDARD_INPUT, check_size, failure, lock_and_token, read_bounded, read_file};
@@ -119,9 +119,9 @@ impl Put {
         let literal: Vec<_> = literal.collect();
         let value = match (&self.value, &self.file, literal.as_slice()) {
             (Some(value), None, []) if value == STANDARD_INPUT => {
-                text("standard input", read_bounded("standard input", io::stdin().lock())?)?
+                text("standard input", &read_bounded("standard input", io::stdin().lock())?)?
             }
-            (None, Some(path), []) => text(&path.display().to_string(), read_file(path)?)?,
+            (None, Some(path), []) => text(&path.display().to_string(), &read_file(path)?)?,
             (Some(value), None, []) => value.clone(),
             (None, None, [value]) => (*value).clone(),
             (None, None, []) => {
@@ -136,13 +136,32 @@ impl Put {
     }
 }
 
-/// Takes the bytes of a value as UTF-8, without changing any. `name` is what errors call their source.
-fn text(name: &str, bytes: Vec<u8>) -> Result<String, Failure> {
-    String::from_utf8(bytes).map_err(|error| {
-        if is_utf16(error.as_bytes()) {
-            return Failure::usage(format!("{name} is UTF-16, and values are UTF-8: save it as UTF-8"));
+/// The text of a value. `name` is what errors call its source.
+fn text(name: &str, bytes: &[u8]) -> Result<String, Failure> {
+    let refuse = |why: String| Failure::usage(format!("{name}: {why}. Encode binary data, for example as base64"));
+    let value = decode(bytes).map_err(|error| refuse(error.to_string()))?;
+    // Data that only begins like a byte order mark would be stored as other bytes.
+    if value.contains('\0') && value.as_bytes() != bytes {
+        return Err(refuse("it has a byte order mark and NUL characters: save it as UTF-8 without a mark".to_owned()));
+    }
+    Ok(value.into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_is_the_text_of_its_file_or_is_refused() {
+        for (bytes, expected) in [
+            (&b"\0\xc3\xbc\r\n"[..], Some("\0ü\r\n")),
+            (b"\xef\xbb\xbf\xc3\xbc\r\n", Some("ü\r\n")),
+            (b"\xff\xfe\xfc\0\r\0\n\0", Some("ü\r\n")),
+            (b"\xfc\r\n", None),
+            (b"\xff\xfe\x3c\xd8", None),
+            (b"\xff\xfe\0\0\xfc\0\0\0", None),
+        ] {
+            assert_eq!(text("file", bytes).ok().as_deref(), expected, "{bytes:?}");
         }
-        let offset = error.utf8_error().valid_up_to();
-        Failure::usage(format!("{name} is not UTF-8 at byte {offset}: encode binary data, for example as base64"))
-    })
+    }
 }

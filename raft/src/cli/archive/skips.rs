@@ -5,7 +5,9 @@ use std::io::{self, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
+use serde_json::Value;
 use traitwire::log::Excerpt;
+use traitwire_schema::text;
 
 use super::point::point;
 use crate::archive::changes::{Change, Tally};
@@ -69,7 +71,7 @@ impl RerunOptions {
 }
 
 fn read_skips(path: &Path) -> Result<Skips, Failure> {
-    let text = if path == Path::new("-") { read_standard_input() } else { traitwire_schema::text::read(path) };
+    let text = if path == Path::new("-") { read_standard_input() } else { text::read(path) };
     let skipped = text.map_err(|error| error.to_string()).and_then(|text| parse(&text));
     skipped.map_err(|problem| Failure::usage(format!("--skip {}: {problem}", path.display())))
 }
@@ -80,13 +82,13 @@ fn read_standard_input() -> io::Result<String> {
     }
     let mut bytes = Vec::new();
     io::stdin().read_to_end(&mut bytes)?;
-    Ok(traitwire_schema::text::decode(&bytes)?.into_owned())
+    Ok(text::decode(&bytes)?.into_owned())
 }
 
 fn parse(text: &str) -> Result<Skips, String> {
     #[derive(Default, Deserialize)]
     struct Line {
-        revision: Index,
+        revision: Value,
         date: Option<String>,
         method: Option<String>,
         change: Option<String>,
@@ -95,23 +97,29 @@ fn parse(text: &str) -> Result<Skips, String> {
     if text.trim_start().starts_with('[') {
         return Err("this is a JSON array: write each item on a line of its own, as `jq -c '.[]'` does".to_owned());
     }
-    // Some editors end a line with a carriage return alone.
-    let lines = text.lines().flat_map(|line| line.split('\r'));
     let mut skipped = Skips::new();
-    for (number, line) in (1..).zip(lines.map(str::trim)) {
+    for (number, line) in (1..).zip(text::lines(text).map(str::trim)) {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
+        // No error quotes the line, because the arguments of a call may be secret.
         let parsed = if line.starts_with('{') {
-            serde_json::from_str::<Line>(line).ok()
+            serde_json::from_str::<Line>(line).map_err(|error| {
+                let error = text::json_error(&error).replace("at line 1 column", "at column");
+                format!("line {number} is not a whole line of `log` (`jq -c` keeps those): {error}")
+            })
         } else {
-            line.parse().ok().map(|revision| Line { revision, ..Line::default() })
+            let revision = line.parse::<Index>().map(|revision| Line { revision: revision.into(), ..Line::default() });
+            revision.map_err(|_| format!("line {number} is neither a revision nor a line of `log`"))
         };
-        let invalid = || {
-            let line = Excerpt(line);
-            format!("line {number} is neither a revision nor a whole line of `log` (`jq -c` keeps those): `{line}`")
+        let Line { revision, date, method, change } = parsed?;
+        let Some(revision) = revision.as_u64() else {
+            let revision = revision.to_string();
+            return Err(format!(
+                "line {number} has the revision {}: write a whole number, without quotes or a fraction",
+                Excerpt(&revision)
+            ));
         };
-        let Line { revision, date, method, change } = parsed.ok_or_else(invalid)?;
         // Its revision is that of another call.
         if change.as_deref() == Some(Change::TimerNew.name()) {
             return Err(format!("line {number} is a timer that only a rerun has: skip the call that has set it"));
@@ -125,10 +133,12 @@ fn parse(text: &str) -> Result<Skips, String> {
             return Err(format!("line {number} is a pause, and only calls can be skipped"));
         }
         // A tool may have written the date in another way.
-        let date_ms = match date.as_deref().map(point) {
+        let date_ms = match date.as_deref().map(|date| (date, point(date))) {
             None => None,
-            Some(Ok(Point::Date(date_ms))) => Some(date_ms),
-            Some(_) => return Err(format!("line {number} has no date as `log` prints it: `{}`", Excerpt(line))),
+            Some((_, Ok(Point::Date(date_ms)))) => Some(date_ms),
+            Some((date, _)) => {
+                return Err(format!("line {number} has no date as `log` prints it: `{}`", Excerpt(date)));
+            }
         };
         skipped.insert(revision, date_ms);
     }
@@ -184,6 +194,9 @@ mod tests {
             (r#"{"revision":7,"date":"soon"}"#, "no date"),
             ("{\n  \"revision\": 7\n}", "line 1"),
             ("7\n{\"revision\":8,\"meth", "line 2"),
+            (r#"{"revision":"7"}"#, r#"line 1 has the revision "7": write a whole number, without quotes"#),
+            (r#"{"revision":7.0}"#, "line 1 has the revision 7.0: write a whole number"),
+            (r#"{"method":"put"}"#, "missing field `revision` at column 16"),
             ("[7]", "a JSON array"),
             ("7-9", "line 1"),
             (r#"{"revision":7,"timer":"a","change":"timer_new"}"#, "only a rerun has"),

@@ -323,7 +323,7 @@ impl<'a> Cluster<'a> {
         let ca = Files::for_authority(directory).certificate;
         for (key, path) in [("ca", ca), ("certificate", files.certificate), ("key", files.key)] {
             let cannot = |error| Failure::new(format!("cannot read {}: {error}", path.display()));
-            values.insert(key, STANDARD.encode(std::fs::read(&path).map_err(cannot)?));
+            values.insert(key, STANDARD.encode(traitwire_schema::text::read(&path).map_err(cannot)?));
         }
         Ok(fill(SECRET, &values))
     }

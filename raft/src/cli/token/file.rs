@@ -7,17 +7,14 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use aws_lc_rs::digest;
+use hex::FromHex;
 use serde::{Deserialize, Serialize};
-use traitwire_schema::text::json_mistake;
+use traitwire_schema::text::json_error;
 
 use crate::cli::failure::Failure;
 use crate::cli::files::{cannot_write, replace};
 
-/// The format that adds `allow` to format 1.
-const FORMAT_WITH_METHODS: u8 = 2;
-/// The format that adds `old`.
-const FORMAT_WITH_ROTATION: u8 = 3;
-/// The newest format. It adds `viewer`.
+/// The format that is written. Each earlier one lacks some fields, so the same types read it.
 const FORMAT: u8 = 4;
 
 /// The permissions of a new file. Hashes of random tokens tell nobody anything, and the node may run as another user.
@@ -27,8 +24,7 @@ const MODE: u32 = 0o644;
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(in crate::cli) struct Tokens {
-    /// Format 1 is written without a number, since the first releases refuse the field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// A file of format 1 has no number.
     format: Option<NonZeroU8>,
     pub(in crate::cli) tokens: Vec<Entry>,
 }
@@ -108,20 +104,9 @@ pub(in crate::cli) fn hash(token: &str) -> Hash {
     digest.as_ref().try_into().expect("a SHA-256 has 32 bytes")
 }
 
-pub(super) fn to_hex(hash: &Hash) -> String {
-    hash.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
+/// Digits in upper case are refused, because entries are compared by their text.
 fn from_hex(text: &str) -> Option<Hash> {
-    let digits = text.as_bytes();
-    if digits.len() != 64 || !digits.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
-        return None;
-    }
-    let mut hash = [0; 32];
-    for (byte, pair) in hash.iter_mut().zip(digits.chunks(2)) {
-        *byte = u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?;
-    }
-    Some(hash)
+    Hash::from_hex(text).ok().filter(|hash| hex::encode(hash) == text)
 }
 
 impl Tokens {
@@ -136,7 +121,7 @@ impl Tokens {
                 "it has format {format}, and this binary reads up to format {FORMAT}: use a newer one"
             ));
         }
-        let parsed: Self = serde_json::from_str(text).map_err(|error| json_mistake(text, &error))?;
+        let parsed: Self = serde_json::from_str(text).map_err(|error| json_error(&error))?;
         for (place, Entry { name, sha256, old, admin, viewer, .. }) in parsed.tokens.iter().enumerate() {
             if *admin && *viewer {
                 return Err(format!("`{name}` is both an admin and a viewer"));
@@ -171,16 +156,7 @@ impl Tokens {
     }
 
     pub(super) fn write(mut self, path: &Path) -> Result<(), Failure> {
-        // The file has the lowest format that can hold it, so that older releases read it.
-        self.format = if self.tokens.iter().any(|entry| entry.viewer) {
-            NonZeroU8::new(FORMAT)
-        } else if self.tokens.iter().any(|entry| entry.old) {
-            NonZeroU8::new(FORMAT_WITH_ROTATION)
-        } else if self.tokens.iter().any(|entry| !entry.allow.is_empty()) {
-            NonZeroU8::new(FORMAT_WITH_METHODS)
-        } else {
-            None
-        };
+        self.format = NonZeroU8::new(FORMAT);
         let text = serde_json::to_string_pretty(&self).map_err(Failure::new)?;
         let is_new = !path.exists();
         replace(path, MODE, &(text + "\n"))?;
@@ -208,17 +184,18 @@ mod tests {
             (file(&[entry("ada", &one), entry("ada", &two)]), "`ada` is there twice"),
             (file(&[entry("ada", &one), entry("grace", &one)]), "`grace` is there twice"),
             (file(&[entry("ada", &one)]).replace("read", "raed"), "unknown field `raed`"),
-            (format!("// for the shop\n{}", file(&[])), "JSON has no comments"),
+            (format!("// for the shop\n{}", file(&[])), "expected value at line 1 column 1"),
+            (file(&[r#""tw_secret""#.to_owned()]), "invalid type: string, expected struct Entry"),
             ("[]".to_owned(), "expected struct Tokens"),
         ] {
             let error = Tokens::parse(&text).err().unwrap_or_else(|| panic!("{text}"));
-            assert!(error.contains(reason), "{error}");
+            assert!(error.contains(reason) && !error.contains("tw_secret"), "{error}");
         }
     }
 
     #[test]
     fn a_hash_is_the_one_that_other_programs_compute() {
-        assert_eq!(to_hex(&hash("abc")), "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad");
+        assert_eq!(hex::encode(hash("abc")), "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad");
     }
 
     #[test]

@@ -7,7 +7,7 @@ use base64::prelude::BASE64_STANDARD;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 use traitwire::log::Excerpt;
-use traitwire_schema::text::{BYTE_ORDER_MARK, is_utf16};
+use traitwire_schema::text::{self, json_error};
 
 use super::super::json::Strings;
 use super::super::{TEXT_BYTES_MAX, check_size};
@@ -17,21 +17,7 @@ use crate::cli::failure::Failure;
 /// An object may spell out each character of its value as `\uXXXX`.
 const OBJECT_BYTES_MAX: usize = 6 * TEXT_BYTES_MAX;
 
-/// How many characters an error shows on each side of its position.
-const CONTEXT_CHARS: usize = 20;
-
 const EXPECTED: &str = r#"write each key on a line of its own, as {"key":"a","value":"1"}"#;
-
-const FOR_A_MAP: &str = r#". For {"a":"1"}, `jq -c 'to_entries[]'` does that"#;
-
-/// How compressed files begin, and the commands that unpack them.
-const COMPRESSED: [(&[u8], &str); 5] = [
-    (b"\x1f\x8b", "gzip -dc"),
-    (b"\x28\xb5\x2f\xfd", "zstd -dc"),
-    (b"\xfd7zX", "xz -dc"),
-    (b"BZh", "bzip2 -dc"),
-    (b"PK\x03\x04", "unzip -p"),
-];
 
 /// The program that has written the input.
 #[derive(Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -91,7 +77,7 @@ pub(super) struct Entry {
 pub(super) struct Entries<'a, R> {
     name: &'a str,
     format: Format,
-    input: BufReader<R>,
+    input: text::Reader<BufReader<R>>,
     line: u64,
     is_in_array: bool,
     /// Whether there was nothing but white space so far.
@@ -100,20 +86,33 @@ pub(super) struct Entries<'a, R> {
 
 impl<'a, R: Read> Entries<'a, R> {
     pub(super) fn new(name: &'a str, format: Format, input: R) -> Self {
-        Self { name, format, input: BufReader::new(input), line: 1, is_in_array: false, is_blank: true }
+        let input = text::Reader::new(BufReader::new(input));
+        Self { name, format, input, line: 1, is_in_array: false, is_blank: true }
     }
 
     /// The next entry, or `None` at the end. The error for an invalid entry names the line where it begins.
     pub(super) fn read(&mut self) -> Result<Option<Entry>, Failure> {
         let name = self.name;
-        let unreadable = |error: io::Error| Failure::new(format!("cannot read {name}: {error}"));
+        let unreadable = |error: io::Error| {
+            if error.kind() == io::ErrorKind::InvalidData {
+                return Failure::usage(format!("{name}, {error}"));
+            }
+            Failure::new(format!("cannot read {name}: {error}"))
+        };
         let first = self.skip_separators().map_err(unreadable)?;
         let line = self.line;
         let entry = match first {
             None if self.is_in_array => Err("the array has no `]`: the input is incomplete".to_owned()),
             None => return Ok(None),
             Some(b'{') => parse(&self.object().map_err(unreadable)?, self.format, self.is_in_array),
-            Some(_) => Err(other_format(self.input.buffer())),
+            Some(_) => {
+                // Only one character is shown, because the rest may be a secret, as in a file of variables.
+                let rest = String::from_utf8_lossy(self.input.fill_buf().map_err(unreadable)?);
+                Err(format!(
+                    "a JSON object cannot begin with {:?}: {EXPECTED}",
+                    rest.chars().next().unwrap_or_default()
+                ))
+            }
         };
         self.is_blank = false;
         entry.map(Some).map_err(|why| Failure::usage(format!("{name}, line {line}: {why}")))
@@ -131,8 +130,6 @@ impl<'a, R: Read> Entries<'a, R> {
                     self.is_blank = false;
                 }
                 b']' if self.is_in_array => self.is_in_array = false,
-                // Files that were joined have a byte order mark in the middle.
-                _ if BYTE_ORDER_MARK.contains(&byte) => {}
                 _ => return Ok(Some(byte)),
             }
             self.input.consume(1);
@@ -207,41 +204,11 @@ fn parse(text: &[u8], format: Format, is_in_array: bool) -> Result<Entry, String
 }
 
 fn parse_object(text: &[u8]) -> Result<Object, String> {
-    if is_utf16(text) {
-        return Err(other_format(text));
-    }
-    if text[1..].trim_ascii_start().starts_with(br#""header""#) {
-        return Err("this is the JSON of `etcdctl get`: use `traitwire kv export --endpoints etcd://HOST:PORT`".into());
-    }
     if text.len() > OBJECT_BYTES_MAX {
         return Err(format!("this object does not end within {OBJECT_BYTES_MAX} bytes"));
     }
-    let text = std::str::from_utf8(text).map_err(|_| "this is not UTF-8: save it as UTF-8")?;
-    serde_json::from_str(text).map_err(|error| json_error(text, &error))
-}
-
-/// The message for an object that serde has refused.
-fn json_error(text: &str, error: &serde_json::Error) -> String {
-    if error.is_eof() {
-        return "the object has no `}`: the input is incomplete, or a quote is missing".to_owned();
-    }
-    // Serde's position counts from the start of this object, not of the input, so it is cut off.
-    let message = error.to_string();
-    let problem = message.split(" at line ").next().unwrap_or_default();
-    if problem.starts_with("unknown field") {
-        // The list of all fields would hide the two that matter.
-        return format!("{}: {EXPECTED}{FOR_A_MAP}", problem.split(", expected one of").next().unwrap_or_default());
-    }
-    if problem.starts_with("missing field") || problem.starts_with("duplicate field") {
-        return format!("{problem}: {EXPECTED}");
-    }
-    // Serde's other messages do not name the field, so the text around the position has to show it.
-    let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default();
-    let (before, after) = line.split_at(line.floor_char_boundary(error.column()));
-    let start = before.char_indices().nth_back(CONTEXT_CHARS - 1).map_or(0, |(offset, _)| offset);
-    let context: String = before[start..].chars().chain(after.chars().take(CONTEXT_CHARS)).collect();
-    let kind = if error.is_syntax() { "invalid JSON, " } else { "" };
-    format!("{kind}{} near `{}`: {EXPECTED}", problem.replace("f64", "a number"), Excerpt(context.trim()))
+    // Serde's position counts from the start of the object, not of the input.
+    serde_json::from_slice(text).map_err(|error| format!("{} of this object: {EXPECTED}", json_error(&error)))
 }
 
 /// Many short words are valid base64, so only a padded value counts, or one that decodes to a text.
@@ -255,37 +222,13 @@ fn are_set<'de, D: Deserializer<'de>>(flags: D) -> Result<Option<bool>, D::Error
     Ok(Some(Option::<f64>::deserialize(flags)?.is_some_and(|flags| flags > 0.0)))
 }
 
-/// The advice for input that does not begin with a JSON object in UTF-8, but with these bytes.
-fn other_format(bytes: &[u8]) -> String {
-    match COMPRESSED.iter().find(|(magic, _)| bytes.starts_with(magic)) {
-        Some((_, unpack)) => format!("this is compressed: use `{unpack} FILE | traitwire kv import`"),
-        None if is_utf16(bytes) => "this is UTF-16: save it as UTF-8".to_owned(),
-        None => format!("{}: {EXPECTED}", other_text(&String::from_utf8_lossy(bytes))),
-    }
-}
-
-/// Says what a text is that does not begin with a JSON object.
-fn other_text(text: &str) -> String {
-    let line = text.lines().next().unwrap_or_default();
-    let cause = if line.starts_with('#') || line.starts_with("//") || line.starts_with("/*") {
-        "JSON has no comments"
-    } else if line.starts_with("```") {
-        "this is the fence of a Markdown block"
-    } else {
-        "this is not a JSON object"
-    };
-    // The rest of the line may be a secret, as in a file of variables.
-    let start = line.split_inclusive(['=', ':', ',', ';', '\t']).next().unwrap_or_default();
-    format!("{cause} (`{}`)", Excerpt(start))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     /// The first value, with `?` if it is ambiguous, or the error.
-    fn first(input: &str, format: Format) -> String {
-        match Entries::new("in", format, input.as_bytes()).read() {
+    fn first(input: impl AsRef<[u8]>, format: Format) -> String {
+        match Entries::new("in", format, input.as_ref()).read() {
             Ok(Some(entry)) if entry.has_session => "held".to_owned(),
             Ok(Some(entry)) => format!("={}{}.", entry.value, if entry.may_be_base64 { "?" } else { "" }),
             Ok(None) => String::new(),
@@ -309,22 +252,38 @@ mod tests {
             (r#"[{"key":"a","value":"MQ==","namespace":"default","partition":""}]"#, Auto, "=1."),
             (r#"[{"key":"a","value":"MQ==","namespace":"team"}]"#, Auto, "no namespaces"),
             (r#"[{"LockIndex":0,"Key":"a","Flags":0,"Value":"MQ==","CreateIndex":5,"ModifyIndex":6}]"#, Auto, "=1."),
-            (r#"{"header":{"revision":3},"kvs":[]}"#, Auto, "--endpoints etcd://"),
-            (r#"{"a":"1"}"#, Auto, "to_entries"),
+            (r#"{"header":{"revision":3},"kvs":[]}"#, Auto, "unknown field `header`"),
+            (r#"{"a":"1"}"#, Auto, "unknown field `a`"),
             (r#"[{"Key":"a","Flags":0,"Value":"/w==","Session":"adf4238a"}]"#, Auto, "held"),
             (r#"[{"Key":"a","Flags":0,"Value":"MQ==","Session":""}]"#, Auto, "=1."),
             (r#"[{"Key":"a","Flags":0,"Value":"MQ==","Session":null}]"#, Auto, "=1."),
             (r#"{"key":"a","key":"b","value":""}"#, Auto, "duplicate field `key`"),
-            (r#"{"key":"ü","value":8080}"#, Auto, r#"expected a string near `ey":"ü","value":8080}`"#),
-            ("{\n\"flags\": \"0\",\n}", Auto, r#"expected a number near `"flags": "0",`"#),
-            ("{“key”:1}", Auto, "invalid JSON, key must be a string near `{“key”:1}`"),
-            (r#"{"key":"a","value":"1"#, Auto, "the input is incomplete"),
-            ("// Staging", Auto, "JSON has no comments"),
-            ("```json", Auto, "Markdown"),
-            ("PASSWORD=secret", Auto, "this is not a JSON object (`PASSWORD=`)"),
+            (r#"{"key":"ü","value":8080}"#, Auto, "integer, expected a string at line 1 column 24 of this object"),
+            ("{\n\"flags\": \"secret\",\n}", Auto, "invalid type: string, expected f64 at line 2"),
+            ("{“key”:1}", Auto, "key must be a string"),
+            (r#"{"key":"a","value":"secret"#, Auto, "EOF while parsing a string"),
+            ("\n// Staging", Auto, "line 2: a JSON object cannot begin with '/'"),
+            ("secret=secret", Auto, "cannot begin with 's'"),
         ] {
             let outcome = first(input, format);
-            assert!(outcome.contains(expected), "{input}: {outcome}");
+            assert!(outcome.contains(expected) && !outcome.contains("secret"), "{input}: {outcome}");
+        }
+    }
+
+    #[test]
+    fn a_value_is_the_same_in_each_encoding_or_is_refused() {
+        let marked = "\u{feff}{\"key\":\"a\",\r\n\"value\":\"ü\"}\r\n";
+        let utf16 = |unit: u16| -> Vec<u8> {
+            let units = marked.encode_utf16().map(|other| if other == 0xfc { unit } else { other });
+            units.flat_map(u16::to_le_bytes).collect()
+        };
+        for (input, expected) in [
+            (marked.into(), "=ü."),
+            (utf16(0xfc), "=ü."),
+            (utf16(0xd800), "in, line 2 is not valid UTF-16LE: save it as UTF-8"),
+            (b"{\"key\":\"a\",\"value\":\"\xfc\"}".to_vec(), "in, line 1 is not valid UTF-8: save it as UTF-8"),
+        ] {
+            assert_eq!(first(input, Format::Auto), expected);
         }
     }
 }

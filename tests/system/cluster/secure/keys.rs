@@ -64,7 +64,6 @@ async fn a_caller_keeps_its_keys_through_the_rotation_of_its_token() {
     };
     let grant = async |token: &str| until(PATIENCE, "a lease", async || try_grant(token).await.ok()).await;
     let file = secured.credentials.file("tokens.json");
-    let format = || serde_json::from_slice::<Value>(&std::fs::read(&file).unwrap()).unwrap()["format"].as_u64();
     let refusal = async |arguments: &[&str]| {
         let (code, said) =
             secured.run("", &[&["token"], arguments, &["--file", file.to_str().unwrap()]].concat()).await;
@@ -75,7 +74,7 @@ async fn a_caller_keeps_its_keys_through_the_rotation_of_its_token() {
     let lease = grant(&old).await;
     for end in ["--new", "--old"] {
         let new = secured.credentials.token(&["rotate", "shop"]).await;
-        assert_eq!((&grant(&new).await, &grant(&old).await, format()), (&lease, &lease, Some(3)));
+        assert_eq!((&grant(&new).await, &grant(&old).await), (&lease, &lease));
         assert!(refusal(&["rotate", "shop"]).await.contains("has two tokens"));
 
         secured.credentials.token(&["remove", "shop", end]).await;
@@ -83,6 +82,6 @@ async fn a_caller_keeps_its_keys_through_the_rotation_of_its_token() {
         let [removed, kept] = if end == "--new" { [&new, &old] } else { [&old, &new] };
         let is_refused = async || try_grant(removed).await.err().filter(|error| error.code() == Code::Unauthenticated);
         until(PATIENCE, "a refusal", is_refused).await;
-        assert_eq!((&grant(kept).await, format()), (&lease, Some(2)));
+        assert_eq!(grant(kept).await, lease);
     }
 }

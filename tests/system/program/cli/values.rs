@@ -32,7 +32,7 @@ async fn a_value_comes_back_exactly() {
         b"no line break",
         b"a\nb\n\n",
         b"\0nul\r\n",
-        "\u{feff}ünïcode \u{1f600}".as_bytes(),
+        "ünïcode\u{feff} \u{1f600}".as_bytes(),
         b"-",
         b"--json",
     ];
@@ -84,9 +84,9 @@ async fn invalid_values_are_refused_with_the_reason() {
     let long = vec![b'x'; (3 << 20) + 1];
     let escaped = vec![b'\x01'; 1 << 20];
     for (input, says) in [
-        (&b"\xff"[..], "not UTF-8 at byte 0"),
-        (b"text, then \xc3\x28", "not UTF-8 at byte 11"),
-        (b"cut \xf0\x9f\x98", "not UTF-8 at byte 4"),
+        (&b"\xff"[..], "line 1 is not valid UTF-8"),
+        (b"text,\nthen \xc3\x28", "line 2 is not valid UTF-8"),
+        (b"cut \xf0\x9f\x98", "line 1 is not valid UTF-8"),
         (&long, "more than 3145600 bytes"),
         (&escaped, "as JSON"),
     ] {
