@@ -190,7 +190,7 @@ mod tests {
     #[test]
     fn an_error_about_json_quotes_no_value() {
         for (json, expected) in [
-            (r#"["se\", expected cret"]"#, "invalid type: string, expected u8 at line 1 column 21"),
+            (r#"["se\", expected cret"]"#, "invalid type: string, expected u8 at line 1 column 22"),
             ("[4711]", "invalid value: integer, expected u8 at line 1 column 5"),
             ("{}", "invalid type: map, expected a sequence at line 1 column 0"),
             ("[1 2]", "expected `,` or `]` at line 1 column 4"),

@@ -15,8 +15,8 @@ use jiff::tz::{Offset, TimeZone};
 use crate::archive::moment::Point;
 use crate::cli::output::note;
 
-const FORMS: &str = "write a revision such as 4711, or a time such as 09:41:54Z, '2030-05-17 11:41+02:00' or '10m ago'. \
-    A date begins with its year and needs a time, and a zone is Z or an offset: other forms could be misread";
+const FORMS: &str = "write a revision such as 4711, or a time such as 09:41:54Z, '2030-05-17 11:41+02:00' or \
+    '10m ago'. A date begins with its year and needs a time, and a zone is Z or an offset: other forms could be misread";
 
 /// What may stand before and after the time of day and its zone. The text is in lower case, and a space in a format
 /// matches any number of spaces.
@@ -41,7 +41,7 @@ const DATES: [(&str, &str); 14] = [
     ("%B %d, %Y, ", ""),
 ];
 const YESTERDAY: &str = "yesterday ";
-const CLOCKS: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S%.f %p", "%I:%M %p"];
+const CLOCKS: [&str; 5] = ["%H:%M:%S%.f", "%H:%M:%S,%f", "%H:%M", "%I:%M:%S%.f %p", "%I:%M %p"];
 const ZONES: [&str; 8] = [" z", " utc", " gmt", " %:::z", " %z", " utc%:::z", " gmt%z", NO_ZONE];
 const NO_ZONE: &str = "";
 /// The name of a backup, which has no colons.
