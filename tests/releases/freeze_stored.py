@@ -68,8 +68,16 @@ def freeze_skipped_timer(alarms: Release, name: str) -> None:
     """Under `rsm` 3, a timer whose entry is skipped stays, and a later entry runs it. Later versions drop it."""
     with alarms.nodes(name, 1, NO_SNAPSHOTS):
         leader([URL])
+        # The next check must not cover the timer, or the node would refuse to skip it.
+        ask(URL, "alarms.invite", name="ada")
+        wait_for_check()
         ring("skipped")
-    (timer,) = [entry for entry in alarms.replayed_log(name) if entry["action"] == "timer"]
+    # Without its record of replies, the node is as if it had exited at the timer.
+    (alarms.work / name / "1/answers.json").unlink()
+    segment = (alarms.work / name / "1/wal-0000000000000001.log").read_bytes()
+    records = map(json.loads, alarms.run("debug", "wal", f"{name}/1", "--json").splitlines())
+    commands = [entry for entry in records if entry.get("kind") == "command"]
+    (timer,) = [entry for entry in commands if b'"timer"' in segment[entry["offset"] :][: entry["bytes"]]]
     alarms.run("debug", "recover", f"{name}/1", f"--skip-entry={timer['index']}")
     with alarms.nodes(name, 1, NO_SNAPSHOTS):
         leader([URL])
@@ -204,15 +212,15 @@ def freeze_persisted_log(log: Release, name: str) -> None:
     command = ["--id=1", f"--listen={URL.removeprefix('http://')}", f"--data={name}/1", "--trailing-entries=1"]
     with log.started(*command, "--snapshot-every=5"):
         until("a leader", lambda: ask(URL, "log.state")["leads"])
-        for value in ["größe 🦀", 7, None, {"nested": [1.5]}, 'a "quote"', "in the log", "the last"]:
-            index = ask(URL, "log.append", record=value)["index"]
+        for value in ["größe 🦀", 7, [True], {"nested": [1.5]}, 'a "quote"', "in the log", "the last"]:
+            index = send(URL, ("log.append", value))[1]["index"]
             until("the record", lambda: ask(URL, "log.state")["applied_index"] >= index)  # noqa: B023
         until("a snapshot", lambda: ask(URL, "log.state")["base_index"] > 0)
     assert "the last" in (log.work / name / "1/state.json").read_text()
     log.pack(name)
     with log.started(*command):
         until("the records", lambda: ask(URL, "log.state")["applied_index"] >= index)
-        record(log.out / f"{name}.jsonl", URL, [("log.get", {"index": place}) for place in range(1, index + 1)])
+        record(log.out / f"{name}.jsonl", URL, [("log.get", place) for place in range(1, index + 1)])
 
 
 # Each case has the release that writes it, the binary, and the function.

@@ -36,7 +36,12 @@ async fn a_directory_keeps_its_tasks_with_their_attempts_and_pauses() {
     let directory = data.path().join("1");
     let replica = open(&directory, Worker::Silent).await;
     let url = serve(replica.server()).await;
-    compare(&timers(&url).await, &expected().timers, &files());
+    let mut frozen = expected().timers;
+    // A due time is shown as a date, which depends on today's.
+    for timer in &mut frozen {
+        timer.as_object_mut().unwrap().remove("due");
+    }
+    compare(&timers(&url).await, &frozen, &files());
     assert_eq!(connect(&url).done().await.unwrap(), expected().done);
     replica.stop().await;
 
