@@ -12,7 +12,7 @@ use super::stored;
 
 #[test]
 fn the_recorded_history_holds() {
-    assert_history_holds::<Pair>(stored("d3403db9"), Both::default, async |client| {
+    assert_history_holds::<Pair>(stored("d3403db9").join("rooms"), Both::default, async |client| {
         let (rooms, meter) = (RoomsStub::new(client.clone()), MeterStub::new(client));
         rooms.hold(1, 1).await.unwrap();
         rooms.hold(2, 60).await.unwrap();
@@ -27,7 +27,7 @@ fn the_recorded_history_holds() {
 
 #[test]
 fn a_snapshot_is_read_exactly() {
-    let bytes = std::fs::read(stored("d3403db9").join("pair.snapshot")).unwrap();
+    let bytes = std::fs::read(stored("d3403db9").join("rooms/pair.snapshot")).unwrap();
     Both::<Hotel, Readings>::check_snapshot(&mut &bytes[..]).unwrap();
     let mut state = Both::<Hotel, Readings>::default();
     state.restore(&mut &bytes[..]).unwrap();
