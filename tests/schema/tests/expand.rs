@@ -206,7 +206,7 @@ fn every_mistake_is_reported_in_one_run() {
         r#"compat = "forward", prefx = "kv""#,
         "trait Kv {
             fn get(self, key: &str) -> Option<String>;
-            #[rpc(hedge = \"1w\", retry = 2)]
+            #[rpc(hedge = \"1x\", retry = 2)]
             async fn put(&self, (key, value): (String, &[u8])) -> RpcResult<&str>;
         }",
     );
@@ -331,7 +331,7 @@ fn a_mistake_in_a_task_is_one_sentence() {
 fn keep_keys_alone_reaches_the_descriptor() {
     let [attribute, item] = [r#"replicated, keep_keys = "2d""#, "trait Jobs { fn add(&mut self); }"];
     let expansion = codegen::pretty(&codegen::expand(attribute.parse().unwrap(), item.parse().unwrap()));
-    assert!(expansion.contains(".with_keep_keys(::core::time::Duration::from_secs(172800u64))"), "{expansion}");
+    assert!(expansion.contains("keep_keys: ::core::time::Duration::from_secs(172800u64)"), "{expansion}");
 }
 
 #[test]

@@ -119,7 +119,6 @@ impl ::traitwire::codegen::Method<1> for __BankMethods {
 /// Describes the service [`Bank`]: its methods, their attributes and their schemas.
 #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
 static BANK_SERVICE: ::traitwire::codegen::ServiceDescriptor = ::traitwire::codegen::ServiceDescriptor {
-    name: "Bank",
     prefix: "bank",
     docs: "",
     compat: ::traitwire::codegen::Compat::Backward,
@@ -130,6 +129,7 @@ static BANK_SERVICE: ::traitwire::codegen::ServiceDescriptor = ::traitwire::code
     fingerprint: 0xc1ff12cfca21cb2e,
     file: ::core::file!(),
     line: ::core::line!(),
+    ..::traitwire::codegen::ServiceDescriptor::new("Bank")
 };
 
 /// Serves an implementation of [`Bank`]: it turns calls by name into calls of the trait.
@@ -278,7 +278,6 @@ struct BankStub {
 impl BankStub {
     /// Describes `bank.send_money`: its attributes and its schemas.
     const SEND_MONEY: &'static ::traitwire::codegen::MethodDescriptor = &::traitwire::codegen::MethodDescriptor {
-        name: "bank.send_money",
         aliases: &[],
         docs: "Moves money.",
         idempotency: ::traitwire::codegen::Idempotency::Idempotent,
@@ -289,11 +288,8 @@ impl BankStub {
         urgent: false,
         deprecated: ::core::option::Option::Some("use `transfer`"),
         parameters: ::traitwire::codegen::Parameters::Fields(&["from", "to", "cents"]),
-        arguments: ::traitwire::codegen::arguments_schema::<__BankMethods, 0>,
-        reply: ::traitwire::codegen::reply_schema::<__BankMethods, 0>,
         stream: ::core::option::Option::None,
         error: ::core::option::Option::Some(::traitwire::codegen::ErrorDescriptor {
-            schema: ::traitwire::codegen::error_schema::<__BankMethods, 0>,
             codes: || {
                 #[allow(unused_imports)]
                 use ::traitwire::codegen::{HasCodes as _, NoCodes as _};
@@ -317,11 +313,12 @@ impl BankStub {
                     error,
                 )
             },
+            ..::traitwire::codegen::error_descriptor::<__BankMethods, 0>()
         }),
+        ..::traitwire::codegen::method_descriptor::<__BankMethods, 0>("bank.send_money")
     };
     /// Describes `bank.accounts`: its attributes and its schemas.
     const ACCOUNTS: &'static ::traitwire::codegen::MethodDescriptor = &::traitwire::codegen::MethodDescriptor {
-        name: "bank.accounts",
         aliases: &[],
         docs: "",
         idempotency: ::traitwire::codegen::Idempotency::None,
@@ -332,10 +329,9 @@ impl BankStub {
         urgent: false,
         deprecated: ::core::option::Option::None,
         parameters: ::traitwire::codegen::Parameters::Fields(&[]),
-        arguments: ::traitwire::codegen::arguments_schema::<__BankMethods, 1>,
-        reply: ::traitwire::codegen::reply_schema::<__BankMethods, 1>,
         stream: ::core::option::Option::None,
         error: ::core::option::Option::None,
+        ..::traitwire::codegen::method_descriptor::<__BankMethods, 1>("bank.accounts")
     };
     /// Calls through `client`.
     fn new(client: ::traitwire::RpcClient) -> Self {

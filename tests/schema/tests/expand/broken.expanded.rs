@@ -34,7 +34,6 @@ impl ::traitwire::codegen::Method<1> for __KvMethods {
 /// Describes the service [`Kv`]: its methods, their attributes and their schemas.
 #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
 static KV_SERVICE: ::traitwire::codegen::ServiceDescriptor = ::traitwire::codegen::ServiceDescriptor {
-    name: "Kv",
     prefix: "",
     docs: "",
     compat: ::traitwire::codegen::Compat::Backward,
@@ -45,6 +44,7 @@ static KV_SERVICE: ::traitwire::codegen::ServiceDescriptor = ::traitwire::codege
     fingerprint: 0xae04b21eada2df82,
     file: ::core::file!(),
     line: ::core::line!(),
+    ..::traitwire::codegen::ServiceDescriptor::new("Kv")
 };
 
 /// Serves an implementation of [`Kv`]: it turns calls by name into calls of the trait.
@@ -174,7 +174,6 @@ struct KvStub {
 impl KvStub {
     /// Describes `put`: its attributes and its schemas.
     const PUT: &'static ::traitwire::codegen::MethodDescriptor = &::traitwire::codegen::MethodDescriptor {
-        name: "put",
         aliases: &[],
         docs: "",
         idempotency: ::traitwire::codegen::Idempotency::None,
@@ -185,10 +184,9 @@ impl KvStub {
         urgent: false,
         deprecated: ::core::option::Option::None,
         parameters: ::traitwire::codegen::Parameters::Message,
-        arguments: ::traitwire::codegen::arguments_schema::<__KvMethods, 1>,
-        reply: ::traitwire::codegen::reply_schema::<__KvMethods, 1>,
         stream: ::core::option::Option::None,
         error: ::core::option::Option::None,
+        ..::traitwire::codegen::method_descriptor::<__KvMethods, 1>("put")
     };
     /// Calls through `client`.
     fn new(client: ::traitwire::RpcClient) -> Self {

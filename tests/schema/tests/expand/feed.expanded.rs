@@ -130,7 +130,6 @@ impl ::traitwire::codegen::Streams<1> for __FeedMethods {
 /// Describes the service [`Feed`]: its methods, their attributes and their schemas.
 #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
 pub static FEED_SERVICE: ::traitwire::codegen::ServiceDescriptor = ::traitwire::codegen::ServiceDescriptor {
-    name: "Feed",
     prefix: "",
     docs: "News.",
     compat: ::traitwire::codegen::Compat::Backward,
@@ -141,6 +140,7 @@ pub static FEED_SERVICE: ::traitwire::codegen::ServiceDescriptor = ::traitwire::
     fingerprint: 0x901c09a590aea3ab,
     file: ::core::file!(),
     line: ::core::line!(),
+    ..::traitwire::codegen::ServiceDescriptor::new("Feed")
 };
 
 /// Serves an implementation of [`Feed`]: it turns calls by name into calls of the trait.
@@ -288,7 +288,6 @@ pub struct FeedStub {
 impl FeedStub {
     /// Describes `follow`: its attributes and its schemas.
     pub const FOLLOW: &'static ::traitwire::codegen::MethodDescriptor = &::traitwire::codegen::MethodDescriptor {
-        name: "follow",
         aliases: &[],
         docs: "Follows the news.",
         idempotency: ::traitwire::codegen::Idempotency::ReadOnly,
@@ -299,8 +298,6 @@ impl FeedStub {
         urgent: false,
         deprecated: ::core::option::Option::None,
         parameters: ::traitwire::codegen::Parameters::Fields(&["after"]),
-        arguments: ::traitwire::codegen::arguments_schema::<__FeedMethods, 0>,
-        reply: ::traitwire::codegen::reply_schema::<__FeedMethods, 0>,
         stream: ::core::option::Option::Some(::traitwire::codegen::StreamDescriptor {
             resume: ::core::option::Option::Some(::traitwire::codegen::Resume {
                 argument: "after",
@@ -309,10 +306,10 @@ impl FeedStub {
             heartbeat_ms: 5000,
         }),
         error: ::core::option::Option::None,
+        ..::traitwire::codegen::method_descriptor::<__FeedMethods, 0>("follow")
     };
     /// Describes `drain`: its attributes and its schemas.
     pub const DRAIN: &'static ::traitwire::codegen::MethodDescriptor = &::traitwire::codegen::MethodDescriptor {
-        name: "drain",
         aliases: &[],
         docs: "",
         idempotency: ::traitwire::codegen::Idempotency::None,
@@ -323,14 +320,11 @@ impl FeedStub {
         urgent: false,
         deprecated: ::core::option::Option::None,
         parameters: ::traitwire::codegen::Parameters::Message,
-        arguments: ::traitwire::codegen::arguments_schema::<__FeedMethods, 1>,
-        reply: ::traitwire::codegen::reply_schema::<__FeedMethods, 1>,
         stream: ::core::option::Option::Some(::traitwire::codegen::StreamDescriptor {
             resume: ::core::option::Option::None,
             heartbeat_ms: 15000,
         }),
         error: ::core::option::Option::Some(::traitwire::codegen::ErrorDescriptor {
-            schema: ::traitwire::codegen::error_schema::<__FeedMethods, 1>,
             codes: || {
                 #[allow(unused_imports)]
                 use ::traitwire::codegen::{HasCodes as _, NoCodes as _};
@@ -354,7 +348,9 @@ impl FeedStub {
                     error,
                 )
             },
+            ..::traitwire::codegen::error_descriptor::<__FeedMethods, 1>()
         }),
+        ..::traitwire::codegen::method_descriptor::<__FeedMethods, 1>("drain")
     };
     /// Calls through `client`.
     pub fn new(client: ::traitwire::RpcClient) -> Self {

@@ -85,7 +85,6 @@ impl ::traitwire::codegen::Method<1> for __KvMethods {
 /// Describes the service [`Kv`]: its methods, their attributes and their schemas.
 #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
 pub static KV_SERVICE: ::traitwire::codegen::ServiceDescriptor = ::traitwire::codegen::ServiceDescriptor {
-    name: "Kv",
     prefix: "",
     docs: "A versioned key-value store.",
     compat: ::traitwire::codegen::Compat::Full,
@@ -96,6 +95,7 @@ pub static KV_SERVICE: ::traitwire::codegen::ServiceDescriptor = ::traitwire::co
     fingerprint: 0x205209d1c87edc72,
     file: ::core::file!(),
     line: ::core::line!(),
+    ..::traitwire::codegen::ServiceDescriptor::new("Kv")
 };
 
 /// Serves an implementation of [`Kv`]: it turns calls by name into calls of the trait.
@@ -236,7 +236,6 @@ pub struct KvStub {
 impl KvStub {
     /// Describes `get`: its attributes and its schemas.
     pub const GET: &'static ::traitwire::codegen::MethodDescriptor = &::traitwire::codegen::MethodDescriptor {
-        name: "get",
         aliases: &[],
         docs: "Reads a key.",
         idempotency: ::traitwire::codegen::Idempotency::ReadOnly,
@@ -247,14 +246,12 @@ impl KvStub {
         urgent: false,
         deprecated: ::core::option::Option::None,
         parameters: ::traitwire::codegen::Parameters::Message,
-        arguments: ::traitwire::codegen::arguments_schema::<__KvMethods, 0>,
-        reply: ::traitwire::codegen::reply_schema::<__KvMethods, 0>,
         stream: ::core::option::Option::None,
         error: ::core::option::Option::None,
+        ..::traitwire::codegen::method_descriptor::<__KvMethods, 0>("get")
     };
     /// Describes `put`: its attributes and its schemas.
     pub const PUT: &'static ::traitwire::codegen::MethodDescriptor = &::traitwire::codegen::MethodDescriptor {
-        name: "put",
         aliases: &[],
         docs: "Writes a key.",
         idempotency: ::traitwire::codegen::Idempotency::None,
@@ -265,10 +262,9 @@ impl KvStub {
         urgent: false,
         deprecated: ::core::option::Option::None,
         parameters: ::traitwire::codegen::Parameters::Message,
-        arguments: ::traitwire::codegen::arguments_schema::<__KvMethods, 1>,
-        reply: ::traitwire::codegen::reply_schema::<__KvMethods, 1>,
         stream: ::core::option::Option::None,
         error: ::core::option::Option::None,
+        ..::traitwire::codegen::method_descriptor::<__KvMethods, 1>("put")
     };
     /// Calls through `client`.
     pub fn new(client: ::traitwire::RpcClient) -> Self {

@@ -97,7 +97,6 @@ impl ::traitwire::codegen::InPlace<1> for __LedgerMethods {
 /// Describes the service [`Ledger`]: its methods, their attributes and their schemas.
 #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
 pub static LEDGER_SERVICE: ::traitwire::codegen::ServiceDescriptor = ::traitwire::codegen::ServiceDescriptor {
-    name: "Ledger",
     prefix: "ledger",
     docs: "",
     compat: ::traitwire::codegen::Compat::Backward,
@@ -108,6 +107,7 @@ pub static LEDGER_SERVICE: ::traitwire::codegen::ServiceDescriptor = ::traitwire
     fingerprint: 0xd82f55e4a1aac126,
     file: ::core::file!(),
     line: ::core::line!(),
+    ..::traitwire::codegen::ServiceDescriptor::new("Ledger")
 };
 
 /// The methods of [`Ledger`] over its state.
@@ -297,7 +297,6 @@ pub struct LedgerStub {
 impl LedgerStub {
     /// Describes `ledger.deposit`: its attributes and its schemas.
     pub const DEPOSIT: &'static ::traitwire::codegen::MethodDescriptor = &::traitwire::codegen::MethodDescriptor {
-        name: "ledger.deposit",
         aliases: &[],
         docs: "Adds money.",
         idempotency: ::traitwire::codegen::Idempotency::None,
@@ -308,11 +307,8 @@ impl LedgerStub {
         urgent: false,
         deprecated: ::core::option::Option::None,
         parameters: ::traitwire::codegen::Parameters::Fields(&["account", "cents"]),
-        arguments: ::traitwire::codegen::arguments_schema::<__LedgerMethods, 0>,
-        reply: ::traitwire::codegen::reply_schema::<__LedgerMethods, 0>,
         stream: ::core::option::Option::None,
         error: ::core::option::Option::Some(::traitwire::codegen::ErrorDescriptor {
-            schema: ::traitwire::codegen::error_schema::<__LedgerMethods, 0>,
             codes: || {
                 #[allow(unused_imports)]
                 use ::traitwire::codegen::{HasCodes as _, NoCodes as _};
@@ -336,11 +332,12 @@ impl LedgerStub {
                     error,
                 )
             },
+            ..::traitwire::codegen::error_descriptor::<__LedgerMethods, 0>()
         }),
+        ..::traitwire::codegen::method_descriptor::<__LedgerMethods, 0>("ledger.deposit")
     };
     /// Describes `ledger.accounts`: its attributes and its schemas.
     pub const ACCOUNTS: &'static ::traitwire::codegen::MethodDescriptor = &::traitwire::codegen::MethodDescriptor {
-        name: "ledger.accounts",
         aliases: &[],
         docs: "Counts the accounts.",
         idempotency: ::traitwire::codegen::Idempotency::ReadOnly,
@@ -351,10 +348,12 @@ impl LedgerStub {
         urgent: false,
         deprecated: ::core::option::Option::None,
         parameters: ::traitwire::codegen::Parameters::Fields(&[]),
-        arguments: ::traitwire::codegen::arguments_schema::<__LedgerMethods, 1>,
-        reply: ::traitwire::codegen::reply_schema::<__LedgerMethods, 1>,
         stream: ::core::option::Option::None,
         error: ::core::option::Option::None,
+        ..::traitwire::codegen::method_descriptor::<
+            __LedgerMethods,
+            1,
+        >("ledger.accounts")
     };
     /// Calls through `client`.
     pub fn new(client: ::traitwire::RpcClient) -> Self {

@@ -218,7 +218,6 @@ impl crate::wire::codegen::Method<1> for __FilesMethods {
 /// Describes the service [`Files`]: its methods, their attributes and their schemas.
 #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
 pub(crate) static FILES_SERVICE: crate::wire::codegen::ServiceDescriptor = crate::wire::codegen::ServiceDescriptor {
-    name: "Files",
     prefix: "",
     docs: "",
     compat: crate::wire::codegen::Compat::Backward,
@@ -229,6 +228,7 @@ pub(crate) static FILES_SERVICE: crate::wire::codegen::ServiceDescriptor = crate
     fingerprint: 0x51c8959ba095460e,
     file: ::core::file!(),
     line: ::core::line!(),
+    ..crate::wire::codegen::ServiceDescriptor::new("Files")
 };
 
 /// Serves an implementation of [`Files`]: it turns calls by name into calls of the trait.
@@ -372,7 +372,6 @@ impl FilesStub {
     #[cfg(unix)]
     /// Describes `chmod`: its attributes and its schemas.
     pub(crate) const MOD: &'static crate::wire::codegen::MethodDescriptor = &crate::wire::codegen::MethodDescriptor {
-        name: "chmod",
         aliases: &["mode", "fs.mode"],
         docs: "",
         idempotency: crate::wire::codegen::Idempotency::None,
@@ -383,14 +382,12 @@ impl FilesStub {
         urgent: false,
         deprecated: ::core::option::Option::None,
         parameters: crate::wire::codegen::Parameters::Fields(&["type"]),
-        arguments: crate::wire::codegen::arguments_schema::<__FilesMethods, 0>,
-        reply: crate::wire::codegen::reply_schema::<__FilesMethods, 0>,
         stream: ::core::option::Option::None,
         error: ::core::option::Option::None,
+        ..crate::wire::codegen::method_descriptor::<__FilesMethods, 0>("chmod")
     };
     /// Describes `size`: its attributes and its schemas.
     pub(crate) const SIZE: &'static crate::wire::codegen::MethodDescriptor = &crate::wire::codegen::MethodDescriptor {
-        name: "size",
         aliases: &[],
         docs: "",
         idempotency: crate::wire::codegen::Idempotency::ReadOnly,
@@ -401,10 +398,9 @@ impl FilesStub {
         urgent: false,
         deprecated: ::core::option::Option::None,
         parameters: crate::wire::codegen::Parameters::Fields(&["path"]),
-        arguments: crate::wire::codegen::arguments_schema::<__FilesMethods, 1>,
-        reply: crate::wire::codegen::reply_schema::<__FilesMethods, 1>,
         stream: ::core::option::Option::None,
         error: ::core::option::Option::None,
+        ..crate::wire::codegen::method_descriptor::<__FilesMethods, 1>("size")
     };
     /// Calls through `client`.
     pub(crate) fn new(client: crate::wire::RpcClient) -> Self {

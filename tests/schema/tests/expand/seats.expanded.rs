@@ -34,27 +34,9 @@ impl ::traitwire::codegen::InPlace<1> for __SeatsMethods {
     type Borrowed<'a> = Booking;
 }
 
-#[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
-impl __SeatsMethods {
-    fn extensions() -> ::traitwire::codegen::ServiceExtensions {
-        let extensions = <::traitwire::codegen::ServiceExtensions as ::core::default::Default>::default();
-        let extensions = extensions
-            .with_state(|generator| {
-                #[allow(unused_imports)]
-                use ::traitwire_raft::replicated::WithoutDefault as _;
-                let describe = ::traitwire::codegen::state_schema::<Hall<Seat, u8>>;
-                ::traitwire_raft::replicated::DeclaredState::<
-                    Hall<Seat, u8>,
-                >::schema(generator, describe)
-            });
-        extensions.with_versions(2u32, 3u32)
-    }
-}
-
 /// Describes the service [`Seats`]: its methods, their attributes and their schemas.
 #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
 pub static SEATS_SERVICE: ::traitwire::codegen::ServiceDescriptor = ::traitwire::codegen::ServiceDescriptor {
-    name: "Seats",
     prefix: "seats",
     docs: "",
     compat: ::traitwire::codegen::Compat::Backward,
@@ -65,6 +47,17 @@ pub static SEATS_SERVICE: ::traitwire::codegen::ServiceDescriptor = ::traitwire:
     fingerprint: 0x06098e4847b7caeb,
     file: ::core::file!(),
     line: ::core::line!(),
+    version: 3u32,
+    oldest: 2u32,
+    state: ::core::option::Option::Some(|generator| {
+        #[allow(unused_imports)]
+        use ::traitwire_raft::replicated::WithoutDefault as _;
+        let describe = ::traitwire::codegen::state_schema::<Hall<Seat, u8>>;
+        ::traitwire_raft::replicated::DeclaredState::<
+            Hall<Seat, u8>,
+        >::schema(generator, describe)
+    }),
+    ..::traitwire::codegen::ServiceDescriptor::new("Seats")
 };
 
 /// The methods of [`Seats`] over its state.
@@ -227,7 +220,6 @@ pub struct SeatsStub {
 impl SeatsStub {
     /// Describes `seats.book`: its attributes and its schemas.
     pub const BOOK: &'static ::traitwire::codegen::MethodDescriptor = &::traitwire::codegen::MethodDescriptor {
-        name: "seats.book",
         aliases: &[],
         docs: "",
         idempotency: ::traitwire::codegen::Idempotency::None,
@@ -238,13 +230,9 @@ impl SeatsStub {
         urgent: false,
         deprecated: ::core::option::Option::None,
         parameters: ::traitwire::codegen::Parameters::Message,
-        arguments: |generator| {
-            __SeatsMethods::extensions().offer("Seats", generator);
-            ::traitwire::codegen::arguments_schema::<__SeatsMethods, 1>(generator)
-        },
-        reply: ::traitwire::codegen::reply_schema::<__SeatsMethods, 1>,
         stream: ::core::option::Option::None,
         error: ::core::option::Option::None,
+        ..::traitwire::codegen::method_descriptor::<__SeatsMethods, 1>("seats.book")
     };
     /// Calls through `client`.
     pub fn new(client: ::traitwire::RpcClient) -> Self {
