@@ -13,7 +13,6 @@ use crate::common::soon;
 /// The threads on which the schema of [`Watched`] was derived.
 static THREADS: Mutex<Vec<ThreadId>> = Mutex::new(Vec::new());
 
-/// It is only a reply, because reading the options of a service derives the arguments of its first method.
 #[derive(Serialize, Deserialize, JsonSchema)]
 struct Watched {
     #[schemars(schema_with = "note_thread")]
@@ -39,22 +38,21 @@ impl Echo for () {
 
 #[tokio::test]
 async fn schemas_are_derived_once_when_they_are_needed_and_not_on_the_thread_that_serves() {
-    for (path, status) in [("_schema/openapi.json", 200), ("unknown/path", 404), ("unknown%2Fpath", 404)] {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
-        tokio::spawn(HttpServer::new(EchoServer::new(())).serve(listener, std::future::pending()));
-        let client = reqwest::Client::new();
-        let threads_of = async |path: &str, status: u16| {
-            let response = soon(client.get(format!("{url}/{path}")).send()).await.unwrap();
-            assert_eq!(response.status(), status, "{path}");
-            std::mem::take(&mut *THREADS.lock().unwrap())
-        };
-        // The start tries the type once as it is read, and once as it is written.
-        assert_eq!(threads_of("livez", 200).await.len(), 2);
-        let threads = threads_of(path, status).await;
-        assert!(!threads.is_empty() && !threads.contains(&thread::current().id()), "{path}: {threads:?}");
-        assert_eq!(threads_of("_schema/openrpc.json", 200).await, []);
-    }
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(HttpServer::new(EchoServer::new(())).serve(listener, std::future::pending()));
+    let client = reqwest::Client::new();
+    let threads_of = async |path: &str, status: u16| {
+        let response = soon(client.get(format!("{url}/{path}")).send()).await.unwrap();
+        assert_eq!(response.status(), status, "{path}");
+        std::mem::take(&mut *THREADS.lock().unwrap())
+    };
+    // The start tries the type once as it is read, and once as it is written.
+    assert_eq!(threads_of("livez", 200).await.len(), 2);
+    assert_eq!(threads_of("unknown/path", 404).await, []);
+    let threads = threads_of("_schema/openapi.json", 200).await;
+    assert!(!threads.is_empty() && !threads.contains(&thread::current().id()), "{threads:?}");
+    assert_eq!(threads_of("_schema/openrpc.json", 200).await, []);
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]

@@ -8,7 +8,6 @@ use traitwire::{
     CallContext, IDEMPOTENCY_KEY, IDEMPOTENCY_LIFETIME, IDEMPOTENT_REPLAYED, RpcError, RpcResult, find_header,
 };
 
-
 /// The name that some other APIs give the header.
 static PREFIXED_KEY: HeaderName = HeaderName::from_static("x-idempotency-key");
 

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use traitwire::{Bytes, Limits};
@@ -69,6 +71,8 @@ async fn the_other_protocols_refuse_an_announced_excess() {
         ("lab.v1.Lab/Echo", "grpc-web-text", "AAZAAAAA"),
     ] {
         let response = answer_to(&server, path, &format!("content-type: application/{media_type}"), beginning).await;
-        assert!(response.contains("the limit of this server"), "{path} {media_type}: {response}");
+        let (_, body) = response.split_once("\r\n\r\n").unwrap();
+        let body = if media_type == "grpc-web-text" { STANDARD.decode(body).unwrap() } else { body.into() };
+        assert!(String::from_utf8_lossy(&body).contains("the limit of this server"), "{path} {media_type}: {response}");
     }
 }
