@@ -99,7 +99,7 @@ impl ContractLock {
         found.strip_prefix(&current).map(Path::to_owned).unwrap_or(found)
     }
 
-    /// Reads a lock file. Members that it does not know are ignored, such as the `field_numbers` of releases before 0.2.
+    /// Reads a lock file. Unknown members are ignored, such as the `field_numbers` of releases before 0.2.
     ///
     /// # Errors
     /// Fails if the document has another format, or is not a lock.

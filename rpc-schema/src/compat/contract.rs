@@ -235,7 +235,8 @@ pub(crate) fn check_format(document: &Value, kind: &str) -> Result<(), SchemaErr
             "the {kind} has format {found}; this binary reads format {CONTRACT_FORMAT} or {EXTENDED_FORMAT}"
         ))),
         None => Err(SchemaError::Document(format!(
-            "the `format` of the {kind} is {:.FORMAT_CHARS_MAX$}: write a whole number, without quotes or a decimal point",
+            "the `format` of the {kind} is {:.FORMAT_CHARS_MAX$}: write a whole number, without quotes or a decimal \
+             point",
             format.to_string()
         ))),
     }

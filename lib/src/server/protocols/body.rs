@@ -174,7 +174,7 @@ fn add<'a>(before: Arrived<'a>, chunk: Bytes, bodies: &'a Bodies, announced: usi
 type NextFrame = Option<Result<hyper::body::Frame<Bytes>, axum::Error>>;
 
 /// Waits for the next frame of a body; `None` at its end. Fails if the body is too slow, the `deadline` of
-/// its caller passes, or the server shuts down. The body began to arrive at `since`, and `total` bytes have come so far.
+/// its caller passes, or the server shuts down. The body began to arrive at `since`, and `total` bytes have come.
 pub(super) async fn next_frame(
     state: &ServerState,
     body: &mut Body,

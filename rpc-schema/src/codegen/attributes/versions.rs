@@ -47,7 +47,7 @@ impl VersionAttributes {
         numbers.chain(types).chain(keep_keys).chain(node_feature).next()
     }
 
-    /// Gives `service` the values, with defaults for those that are absent or invalid. Reports a number above `version`.
+    /// Gives `service` the values, or defaults for those that are absent or invalid. Reports a number above `version`.
     pub(crate) fn apply_to(self, service: &mut Service, diagnostics: &mut Diagnostics) {
         // An invalid `version` is `None`. It has been reported, so nothing is compared with it.
         let version = match self.version {
