@@ -168,7 +168,6 @@ mod tests {
         assert_eq!(inherited(guard.saved().for_next_binary(20)), Standing::Outvoted(Onset::BeforeBinary));
     }
 
-    /// Release 0.1.5 reads and writes this too.
     #[test]
     fn differences_keep_their_stored_form() {
         let stored = r#"{"state":{"check":20,"field":"a","is_disputed":false},"rows":null,"began_at":20}"#;

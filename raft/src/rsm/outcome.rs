@@ -12,8 +12,7 @@ use crate::services::rsm::ReplyErr;
 /// copy of the command runs after its caller has learnt that it has no effect.
 pub(super) const NOT_RUN: char = '\0';
 
-/// Stands for a stored reply that a node had no memory for. It is not JSON, so an earlier release also tells the caller
-/// that the command has run, and that its reply cannot be read.
+/// Stands for a stored reply that a node had no memory for. It is not JSON, so no reply can be taken for it.
 pub(super) const REPLY_DROPPED: &str = "\u{1}";
 
 /// What the caller of a command receives.

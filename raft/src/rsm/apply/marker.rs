@@ -68,10 +68,10 @@ pub(in crate::rsm) struct AppliedMarker {
     #[serde(rename = "first")]
     pub(super) first_reply: Index,
     pub(super) replies: Sums,
-    /// Release 0.1.3 neither writes nor reads this.
+    /// A marker of release 0.1.3 lacks this.
     #[serde(default)]
     pub(in crate::rsm) fields: KnownFields,
-    /// Nor does release 0.1.4 have this.
+    /// One of release 0.1.4 lacks this too.
     #[serde(default)]
     pub(in crate::rsm) data: Option<DataRecord>,
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-/// The text of a cursor begins with one of these. So the bare position that an older node gives is refused.
+/// The text of a cursor begins with one of these.
 const WHOLE: char = 'k';
 const INCOMPLETE: char = 'p';
 
