@@ -288,11 +288,9 @@ class _SingleCall(_Call[_Reply]):
         super().__init__(cluster, method, options, max(cluster.timeout, method.timeout or 0))
         # A call that cannot be repeated has one attempt that counts, which gets all of the method's time.
         self.whole_time = (method.timeout if options.timeout is None else None) or math.inf
-        self.has_automatic_key = False
         self.has_turn = False
         self.check()
         if method.keep_keys is not None and "idempotency-key" not in self.headers:
-            self.has_automatic_key = True
             lifetime = math.ceil(min(2 * self.deadline.seconds + _KEY_MARGIN, method.keep_keys))
             self.headers["idempotency-key"] = secrets.token_hex(16)
             self.headers.setdefault("idempotency-lifetime", str(lifetime))
@@ -319,10 +317,7 @@ class _SingleCall(_Call[_Reply]):
             self.refusals.note_admission()
             raise cause
         error = self.record(cause, "deadline_exceeded")
-        if self.has_automatic_key and error.executed == "no" and _lacks_keys(error):
-            self.has_automatic_key = False
-            del self.headers["idempotency-key"], self.headers["idempotency-lifetime"]
-        elif not self.allow_retry(error):
+        if not self.allow_retry(error):
             raise error from self.last_cause
         return self.pauses()
 

@@ -107,11 +107,6 @@ def _is_transient(error: RpcError) -> bool:
     return error.code in ("unavailable", "deadline_exceeded") or error.status in (502, 503, 504)
 
 
-def _lacks_keys(error: RpcError) -> bool:
-    """Whether a cluster has refused a command because it cannot keep idempotency keys."""
-    return error.code == "failed_precondition" and error.message.startswith("idempotency keys are not available")
-
-
 class _SetupError(Exception):
     """No client of httpx can be made or used."""
 

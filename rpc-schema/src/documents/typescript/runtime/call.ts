@@ -52,7 +52,6 @@ class $Call {
   private givenHeaders: Record<string, string> = {};
   /** The headers of the key. They are the same in all attempts, whatever a function returns. */
   private key: Record<string, string> | undefined;
-  private hasAutomaticKey = false;
 
   constructor(method: string, facts: $Facts, options: CallOptions, shared: $Shared) {
     this.method = method;
@@ -100,15 +99,6 @@ class $Call {
     const seconds = Math.ceil(Math.min(2 * this.scope.leftMs + KEY_MARGIN_MS, this.facts.keepKeysMs) / 1_000);
     const lifetime = headerOf(this.givenHeaders, "idempotency-lifetime") ?? String(seconds);
     this.key = { "Idempotency-Key": randomKey(), "Idempotency-Lifetime": lifetime };
-    this.hasAutomaticKey = true;
-  }
-
-  /** Drops an automatic key that `failure` refuses, if no attempt can have run with it. Says whether it has. */
-  dropKey(failure: RpcError): boolean {
-    if (!this.hasAutomaticKey || this.executed !== "no" || !lacksKeys(failure)) return false;
-    this.hasAutomaticKey = false;
-    this.key = {};
-    return true;
   }
 
   /** For how long after the start of an attempt another one cannot have a second effect. */

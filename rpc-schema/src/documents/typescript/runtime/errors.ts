@@ -153,8 +153,3 @@ function isUnconnected(error: unknown): boolean {
   const isEarly = cause["syscall"] === "connect" || cause["syscall"] === "getaddrinfo";
   return isEarly || cause["code"] === "ECONNREFUSED" || cause["code"] === "UND_ERR_CONNECT_TIMEOUT";
 }
-
-/** Whether a cluster has refused a command because it cannot keep idempotency keys. */
-function lacksKeys(error: RpcError): boolean {
-  return error.code === "failed_precondition" && error.message.startsWith("idempotency keys are not available");
-}

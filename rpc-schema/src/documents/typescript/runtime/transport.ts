@@ -123,7 +123,7 @@ export class Transport {
           if (!options.signal?.aborted) this.leaveAfter(failure, node);
           const error = call.record(failure, node, response);
           const isRefusedByAll = call.noteHandshake(node, cause) === this.#shared.urls.length;
-          if (isRefusedByAll || !this.retries || !(call.dropKey(error) || call.allowRetry(error, attempt))) {
+          if (isRefusedByAll || !this.retries || !call.allowRetry(error, attempt)) {
             if (response !== undefined) options.onHeaders?.(response.headers);
             throw error;
           }
