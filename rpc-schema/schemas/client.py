@@ -404,11 +404,6 @@ def _is_transient(error: RpcError) -> bool:
     return error.code in ("unavailable", "deadline_exceeded") or error.status in (502, 503, 504)
 
 
-def _lacks_keys(error: RpcError) -> bool:
-    """Whether a cluster has refused a command because it cannot keep idempotency keys."""
-    return error.code == "failed_precondition" and error.message.startswith("idempotency keys are not available")
-
-
 class _SetupError(Exception):
     """No client of httpx can be made or used."""
 
@@ -1332,11 +1327,9 @@ class _SingleCall(_Call[_Reply]):
         super().__init__(cluster, method, options, max(cluster.timeout, method.timeout or 0))
         # A call that cannot be repeated has one attempt that counts, which gets all of the method's time.
         self.whole_time = (method.timeout if options.timeout is None else None) or math.inf
-        self.has_automatic_key = False
         self.has_turn = False
         self.check()
         if method.keep_keys is not None and "idempotency-key" not in self.headers:
-            self.has_automatic_key = True
             lifetime = math.ceil(min(2 * self.deadline.seconds + _KEY_MARGIN, method.keep_keys))
             self.headers["idempotency-key"] = secrets.token_hex(16)
             self.headers.setdefault("idempotency-lifetime", str(lifetime))
@@ -1363,10 +1356,7 @@ class _SingleCall(_Call[_Reply]):
             self.refusals.note_admission()
             raise cause
         error = self.record(cause, "deadline_exceeded")
-        if self.has_automatic_key and error.executed == "no" and _lacks_keys(error):
-            self.has_automatic_key = False
-            del self.headers["idempotency-key"], self.headers["idempotency-lifetime"]
-        elif not self.allow_retry(error):
+        if not self.allow_retry(error):
             raise error from self.last_cause
         return self.pauses()
 

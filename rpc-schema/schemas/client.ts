@@ -2887,7 +2887,7 @@ export class Transport {
           if (!options.signal?.aborted) this.leaveAfter(failure, node);
           const error = call.record(failure, node, response);
           const isRefusedByAll = call.noteHandshake(node, cause) === this.#shared.urls.length;
-          if (isRefusedByAll || !this.retries || !(call.dropKey(error) || call.allowRetry(error, attempt))) {
+          if (isRefusedByAll || !this.retries || !call.allowRetry(error, attempt)) {
             if (response !== undefined) options.onHeaders?.(response.headers);
             throw error;
           }
@@ -3161,7 +3161,6 @@ class $Call {
   private givenHeaders: Record<string, string> = {};
   /** The headers of the key. They are the same in all attempts, whatever a function returns. */
   private key: Record<string, string> | undefined;
-  private hasAutomaticKey = false;
 
   constructor(method: string, facts: $Facts, options: CallOptions, shared: $Shared) {
     this.method = method;
@@ -3209,15 +3208,6 @@ class $Call {
     const seconds = Math.ceil(Math.min(2 * this.scope.leftMs + KEY_MARGIN_MS, this.facts.keepKeysMs) / 1_000);
     const lifetime = headerOf(this.givenHeaders, "idempotency-lifetime") ?? String(seconds);
     this.key = { "Idempotency-Key": randomKey(), "Idempotency-Lifetime": lifetime };
-    this.hasAutomaticKey = true;
-  }
-
-  /** Drops an automatic key that `failure` refuses, if no attempt can have run with it. Says whether it has. */
-  dropKey(failure: RpcError): boolean {
-    if (!this.hasAutomaticKey || this.executed !== "no" || !lacksKeys(failure)) return false;
-    this.hasAutomaticKey = false;
-    this.key = {};
-    return true;
   }
 
   /** For how long after the start of an attempt another one cannot have a second effect. */
@@ -3801,11 +3791,6 @@ function isUnconnected(error: unknown): boolean {
   if (!isObject(cause)) return false;
   const isEarly = cause["syscall"] === "connect" || cause["syscall"] === "getaddrinfo";
   return isEarly || cause["code"] === "ECONNREFUSED" || cause["code"] === "UND_ERR_CONNECT_TIMEOUT";
-}
-
-/** Whether a cluster has refused a command because it cannot keep idempotency keys. */
-function lacksKeys(error: RpcError): boolean {
-  return error.code === "failed_precondition" && error.message.startsWith("idempotency keys are not available");
 }
 
 // JSON in which no integer is rounded.
