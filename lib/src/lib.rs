@@ -121,6 +121,8 @@ pub mod cli;
 mod client;
 #[doc(hidden)]
 pub mod codegen;
+#[doc(hidden)]
+pub mod directory;
 mod dispatch;
 #[cfg(feature = "server")]
 mod envelope;

@@ -1,10 +1,11 @@
 //! One small file that always holds a complete state: the last one that was saved or the one before it, never a
 //! mixture.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use crate::directory::{create_directory, directory_of, sync_directory};
 use crate::sync::Mutex;
 
 /// Keeps a string in a file that survives a crash of the process or the machine at any moment.
@@ -93,36 +94,5 @@ impl Persister {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "this is not a regular file"));
         }
         fs::read_to_string(&self.path)
-    }
-}
-
-/// Creates a directory and its parents. The name of each is durable only once its own parent is synced.
-fn create_directory(directory: &Path) -> io::Result<()> {
-    if directory.is_dir() {
-        return Ok(());
-    }
-    let parent = directory_of(directory);
-    if parent != directory {
-        create_directory(parent)?;
-    }
-    fs::create_dir_all(directory)?;
-    sync_directory(parent)
-}
-
-fn sync_directory(directory: &Path) -> io::Result<()> {
-    // Windows cannot open a directory as a file.
-    if cfg!(windows) {
-        return Ok(());
-    }
-    File::open(directory).and_then(|file| file.sync_all()).map_err(|error| {
-        io::Error::new(error.kind(), format!("fsync of the directory {} failed: {error}", directory.display()))
-    })
-}
-
-/// The directory that contains a path. The parent of a bare file name is the empty path, which cannot be opened.
-fn directory_of(path: &Path) -> &Path {
-    match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent,
-        _ => Path::new("."),
     }
 }

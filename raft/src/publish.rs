@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use tempfile::NamedTempFile;
-pub(crate) use traitwire_raft_core::storage::disk::sync_directory;
+pub(crate) use traitwire::directory::{directory_of, sync_directory};
 
 /// What happens if a file with the name of a new one exists.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -38,12 +38,4 @@ fn not_written(call: &str, error: io::Error) -> io::Error {
         return error;
     }
     io::Error::new(error.kind(), format!("the file was not written, because the file system refuses {call}: {error}"))
-}
-
-/// The directory that contains a file. The parent of a bare file name is the empty path, which cannot be opened.
-pub(crate) fn directory_of(file: &Path) -> &Path {
-    match file.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent,
-        Some(_) | None => Path::new("."),
-    }
 }

@@ -10,6 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use traitwire::directory::sync_directory;
 use traitwire::sync::RwLock;
 
 /// One directory without subdirectories.
@@ -388,25 +389,6 @@ impl DiskFile for RealFile {
     }
 }
 
-/// Makes the names in a directory durable.
-///
-/// # Errors
-/// If that fails. Some file systems lack the call, and the system's own text for that is only "Invalid argument".
-#[doc(hidden)]
-pub fn sync_directory(directory: &Path) -> io::Result<()> {
-    File::open(directory)?.sync_all().map_err(|error| {
-        // Any other error keeps its number, by which callers know a full or failing disk.
-        if !matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) {
-            return error;
-        }
-        let directory = directory.display();
-        io::Error::new(
-            error.kind(),
-            format!("the file system of {directory} lacks fsync for directories ({error}): use another file system"),
-        )
-    })
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
@@ -452,12 +434,5 @@ mod tests {
         assert_eq!(file.bytes().unwrap(), 1);
         let _lock = disk.lock().unwrap();
         disk.rename("old", "new").unwrap();
-    }
-
-    #[test]
-    #[cfg(target_os = "linux")]
-    fn a_file_system_that_cannot_sync_a_directory_is_named() {
-        let error = sync_directory(Path::new("/proc")).unwrap_err().to_string();
-        assert!(error.starts_with("the file system of /proc lacks fsync for directories"), "{error}");
     }
 }

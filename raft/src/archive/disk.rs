@@ -6,9 +6,10 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use tempfile::NamedTempFile;
+use traitwire::directory::create_directory;
 
 use super::store::{Stamp, Store, Unfinished};
-use crate::publish::{IfExists, directory_of, publish, sync_directory};
+use crate::publish::{IfExists, publish};
 
 /// How the name of a file begins until it is complete.
 const UNFINISHED: &str = ".traitwire-backup-";
@@ -94,19 +95,6 @@ impl Unfinished for NamedTempFile {
 /// A link to a disk that is not mounted must not pass for a file that was pruned, or for a directory without files.
 fn unless_broken_link(error: io::Error, path: &Path) -> io::Error {
     if path.is_symlink() && !path.exists() { io::Error::other("it is a link that leads nowhere") } else { error }
-}
-
-/// Creates a directory and its parents, so that they outlast a crash.
-pub(crate) fn create_directory(directory: &Path) -> io::Result<()> {
-    if directory.is_dir() {
-        return Ok(());
-    }
-    let parent = directory_of(directory);
-    if parent != directory {
-        create_directory(parent)?;
-    }
-    fs::create_dir_all(directory)?;
-    sync_directory(parent)
 }
 
 /// Creates a temporary file for a backup or for entries. It is locked while this process lives, so that others can tell

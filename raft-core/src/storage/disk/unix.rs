@@ -6,7 +6,9 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, Per
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use super::{is_data, sync_directory};
+use traitwire::directory::{directory_of, sync_directory};
+
+use super::is_data;
 
 /// The permissions of a data directory and its files: only the owner has access.
 const DIRECTORY_MODE: u32 = 0o700;
@@ -24,8 +26,7 @@ pub(super) fn create_directory(directory: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(directory)?;
     // The name of a new directory is durable once its parent is synced.
     for directory in made {
-        let above = directory.parent().filter(|above| !above.as_os_str().is_empty());
-        sync_directory(above.unwrap_or(Path::new(".")))?;
+        sync_directory(directory_of(directory))?;
     }
     close_to_others(directory)
 }

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use serde_json::json;
 use tempfile::NamedTempFile;
+use traitwire::directory::create_directory;
 use traitwire::log::Excerpt;
 use traitwire::{CallOptions, RpcClient, RpcResult};
 use traitwire_raft_client::replicated::Consistency;
 
 use super::download::{Interrupted, Unsaved};
 use super::sources::{Begun, Sources, failed};
-use crate::archive::disk::{create_directory, unfinished_file};
+use crate::archive::disk::unfinished_file;
 use crate::backup::Summary;
 use crate::cli::arguments::Endpoints;
 use crate::cli::failure::Failure;
