@@ -215,7 +215,7 @@ mod tests {
         let client = Caller::Client("ada".to_owned());
         let names = crate::services::rsm::RSM_SERVICE.methods.iter().map(|method| method.name);
         let open = names.filter(|name| may_call(&client, name)).map(|name| name.trim_start_matches("rsm."));
-        let expected = "open_session submit query submit_batch query_batch read_index status versions space overview";
+        let expected = "open_session submit query submit_batch query_batch read_index status versions overview";
         assert_eq!(Vec::from_iter(open).join(" "), expected);
     }
 

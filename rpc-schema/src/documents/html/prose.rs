@@ -1,4 +1,4 @@
-//! Doc comments as HTML. Their text stays text: raw HTML is escaped, links lead only to the web, and no image is loaded.
+//! Doc comments as HTML. Their text stays text: raw HTML is escaped, links lead only to the web, and no image loads.
 
 use pulldown_cmark::{BrokenLink, CodeBlockKind, CowStr, Event, Options, Parser, Tag, TagEnd};
 
