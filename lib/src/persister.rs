@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use crate::directory::{create_directory, directory_of, sync_directory};
 use crate::sync::Mutex;

@@ -11,7 +11,7 @@ pub(super) fn takes_key(service: &ServiceDescriptor, method: &MethodDescriptor) 
 
 /// How long the keys of `method` are kept, in seconds, if it takes any.
 pub(super) fn keep_seconds(service: &ServiceDescriptor, method: &MethodDescriptor) -> Option<u64> {
-    takes_key(service, method).then(|| service.keep_keys.as_secs())
+    takes_key(service, method).then_some(service.keep_keys.as_secs())
 }
 
 /// A paragraph for callers by HTTP, if the service has commands.

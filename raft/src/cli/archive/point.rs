@@ -16,7 +16,8 @@ use crate::archive::moment::Point;
 use crate::cli::output::note;
 
 const FORMS: &str = "write a revision such as 4711, or a time such as 09:41:54Z, '2030-05-17 11:41+02:00' or \
-    '10m ago'. A date begins with its year and needs a time, and a zone is Z or an offset: other forms could be misread";
+    '10m ago'. A date begins with its year and needs a time, and a zone is Z or an offset: other forms could be \
+    misread";
 
 /// What may stand before and after the time of day and its zone. The text is in lower case, and a space in a format
 /// matches any number of spaces.

@@ -13,7 +13,7 @@ use super::{Owner, Style, docs, effects, is_computed_doc};
 use crate::codegen::attributes::{MethodAttributes, is_rpc, reject_conditional, text_value};
 use crate::codegen::cfg::cfgs;
 use crate::codegen::diagnostics::Diagnostics;
-use crate::codegen::model::{Method, ParameterList, WireName};
+use crate::codegen::model::{Method, Parameter, ParameterList, Stream, WireName};
 use crate::codegen::names;
 use crate::{Idempotency, ToolOffer};
 
@@ -104,12 +104,7 @@ pub(super) fn parse(
     let has_struct = attributes.task.is_some() || !is_message(&parameters, diagnostics);
     let arguments = has_struct.then(|| names::arguments(service, &item.sig.ident));
     // If the only parameter is the whole message, `resume` names a field of it, which only the compiler can check.
-    if let Some(resume) = stream.as_ref().and_then(|stream| stream.resume.as_ref())
-        && arguments.is_some()
-        && !parameters.iter().any(|parameter| parameter.ident == resume.argument)
-    {
-        let message = format_args!("`{}` has no parameter `{}` to continue from", item.sig.ident, resume.argument);
-        diagnostics.report(&resume.argument, message);
+    if arguments.is_some() && !has_resume_parameter(&item.sig, stream.as_ref(), &parameters, diagnostics) {
         return None;
     }
     let mut method = Method {
@@ -146,6 +141,22 @@ pub(super) fn parse(
         method.tool = Some(if is_opt_in { ToolOffer::OptIn } else { ToolOffer::Always });
     }
     Some(method)
+}
+
+/// Whether the method has the parameter that its `resume` names, if it has that option. Reports a missing one.
+fn has_resume_parameter(
+    signature: &syn::Signature,
+    stream: Option<&Stream>,
+    parameters: &[Parameter],
+    diagnostics: &mut Diagnostics,
+) -> bool {
+    let Some(resume) = stream.and_then(|stream| stream.resume.as_ref()) else { return true };
+    if parameters.iter().any(|parameter| parameter.ident == resume.argument) {
+        return true;
+    }
+    let message = format_args!("`{}` has no parameter `{}` to continue from", signature.ident, resume.argument);
+    diagnostics.report(&resume.argument, message);
+    false
 }
 
 /// Reports `frees_space` and `err_is_reply` on a method that cannot have them.
