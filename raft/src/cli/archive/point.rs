@@ -58,11 +58,21 @@ const UNIX_TIME_DISTANCE_MAX: Duration = Duration::from_hours(365 * 24);
 /// Parses the value of an option.
 pub(in crate::cli) fn point(text: &str) -> Result<Point, String> {
     let now = Timestamp::now();
-    let point = parse(text, now, &TimeZone::system())?;
+    let point = parse(text, now, local_zone().as_ref())?;
     if let Some(doubt) = doubt(text, now) {
         note(format_args!("warning: {doubt}"));
     }
     Ok(point)
+}
+
+/// The time zone of this machine. `None` if `TZ` names one that cannot be read, which must not pass for UTC.
+fn local_zone() -> Option<TimeZone> {
+    match TimeZone::try_system() {
+        Ok(zone) => Some(zone),
+        // A machine without any setting shows UTC, as most containers do.
+        Err(_) if std::env::var_os("TZ").is_none() => Some(TimeZone::UTC),
+        Err(_) => None,
+    }
 }
 
 /// Says how a valid text is read, if people write it for something else too. Scripts may rely on that reading, so the
@@ -80,8 +90,8 @@ fn doubt(text: &str, now: Timestamp) -> Option<String> {
     None
 }
 
-/// `local` is the time zone of this machine.
-fn parse(text: &str, now: Timestamp, local: &TimeZone) -> Result<Point, String> {
+/// `local` is the time zone of this machine, if that is known.
+fn parse(text: &str, now: Timestamp, local: Option<&TimeZone>) -> Result<Point, String> {
     let text = plain(text);
     if is_number(&text) {
         if text.len() > 1 && text.starts_with('0') && text.len() != PADDED_REVISION_DIGITS {
@@ -158,6 +168,11 @@ impl Typed {
         if let Ok(fields) = strtime::parse(BACKUP_FORMAT, text) {
             return Some(Self { fields, date: BACKUP_FORMAT, zone: "z" });
         }
+        // A space in a format also matches none, so they would read `05-112:41` as the 11th at 2:41.
+        let up_to_hour = text.split(':').next().unwrap_or_default();
+        if !is_number(up_to_hour.rsplit([' ', 't']).next().unwrap_or_default()) {
+            return None;
+        }
         for (date, year) in DATES {
             for clock in CLOCKS {
                 for zone in ZONES {
@@ -170,11 +185,13 @@ impl Typed {
         None
     }
 
-    fn resolve(&self, now: Timestamp, local: &TimeZone) -> Result<Timestamp, String> {
+    fn resolve(&self, now: Timestamp, local: Option<&TimeZone>) -> Result<Timestamp, String> {
         let invalid = |error: jiff::Error| format!("there is no such time: {error}");
         let offset = self.fields.offset().unwrap_or(Offset::UTC);
         let today = offset.to_datetime(now).date();
         let date = match self.fields.year() {
+            // In `05/01/30`, any part could be the year.
+            Some(..100) => return Err(FORMS.to_owned()),
             // This also fails if the day of the week is not that of the date.
             Some(_) => self.fields.to_date().map_err(invalid)?,
             None if self.date == YESTERDAY => today.yesterday().map_err(invalid)?,
@@ -183,7 +200,7 @@ impl Typed {
         let clock = self.fields.to_time().map_err(invalid)?;
         let time = offset.to_timestamp(date.to_datetime(clock)).map_err(invalid)?;
         // Traitwire prints UTC, and the clock on the wall may show another zone.
-        if self.zone == NO_ZONE && local.to_offset(time) != Offset::UTC {
+        if self.zone == NO_ZONE && local.is_none_or(|zone| zone.to_offset(time) != Offset::UTC) {
             return Err("this could be UTC or local time: add Z for UTC, or an offset such as +02:00".to_owned());
         }
         if self.date.is_empty() && time > now {

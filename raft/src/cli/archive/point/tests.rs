@@ -11,7 +11,7 @@ fn now() -> Timestamp {
 
 fn read(text: &str, is_utc: bool) -> Result<String, String> {
     let local = if is_utc { TimeZone::UTC } else { TimeZone::fixed(jiff::tz::offset(2)) };
-    parse(text, now(), &local).map(|point| point.to_string())
+    parse(text, now(), Some(&local)).map(|point| point.to_string())
 }
 
 #[test]
@@ -132,8 +132,9 @@ fn what_could_mean_two_moments_or_none_is_refused() {
         ("2:51 pm", "UTC or local time"),
         ("2030/05/01 09:41", "UTC or local time"),
         ("2030-05-01T094154", FORMS),
-        ("10/11/12 09:41Z", "before 1970"),
-        ("10-11-12 09:41Z", "before 1970"),
+        ("10/11/12 09:41Z", FORMS),
+        ("10-11-12 09:41Z", FORMS),
+        ("2030-05-112:41Z", FORMS),
         ("09:41 (CET)", FORMS),
         ("-10", FORMS),
         ("now+5m", FORMS),
@@ -152,4 +153,10 @@ fn what_could_mean_two_moments_or_none_is_refused() {
         let error = read(text, false).unwrap_err();
         assert!(error.contains(reason), "{text}: {error}");
     }
+}
+
+#[test]
+fn a_zone_that_cannot_be_read_does_not_pass_for_utc() {
+    assert!(parse("09:40", now(), None).unwrap_err().contains("UTC or local time"));
+    assert!(parse("09:40Z", now(), None).is_ok());
 }
