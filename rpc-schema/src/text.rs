@@ -1,5 +1,6 @@
 //! The one reader for files that people write. A byte order mark selects UTF-16, and all else is UTF-8. The mark is not
-//! part of the text, and malformed bytes are an error.
+//! part of the text, and malformed bytes are an error. So is NUL, which no format here has, and which is what other
+//! encodings look like.
 
 use std::borrow::Cow;
 use std::io::{self, BufRead, ErrorKind, Read};
@@ -21,8 +22,20 @@ pub fn read(path: &Path) -> io::Result<String> {
 /// The text in these bytes. Line ends stay as they are.
 ///
 /// # Errors
-/// If a byte is malformed. The error names its line, and quotes nothing.
+/// If a byte is malformed, or the text has a NUL. The error names its line, and quotes nothing.
 pub fn decode(bytes: &[u8]) -> io::Result<Cow<'_, str>> {
+    let text = decode_with_nul(bytes)?;
+    match text.split_once('\0') {
+        Some((before, _)) => Err(has_nul(before.split('\n').count())),
+        None => Ok(text),
+    }
+}
+
+/// [`decode`] for a value that may have any character.
+///
+/// # Errors
+/// If a byte is malformed.
+pub fn decode_with_nul(bytes: &[u8]) -> io::Result<Cow<'_, str>> {
     let (text, encoding, is_malformed) = UTF_8.decode(bytes);
     if is_malformed {
         let valid = text.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default();
@@ -60,8 +73,8 @@ pub fn json_error(error: &serde_json::Error) -> String {
     message
 }
 
-/// [`decode`] for input of any size: it gives the text as UTF-8, up to the first malformed byte. Then it fails with
-/// [`ErrorKind::InvalidData`]. The reader of `encoding_rs_io` would replace that byte in silence.
+/// [`decode`] for input of any size: it gives the text as UTF-8, up to the first malformed byte or NUL. Then it fails
+/// with [`ErrorKind::InvalidData`]. The reader of `encoding_rs_io` would replace such a byte in silence.
 #[expect(missing_debug_implementations, reason = "the text may be secret")]
 pub struct Reader<R> {
     input: R,
@@ -79,6 +92,7 @@ enum State {
     Open,
     Ended,
     Malformed,
+    Nul,
 }
 
 impl<R: BufRead> Reader<R> {
@@ -95,8 +109,11 @@ impl<R: BufRead> Reader<R> {
         self.consumed = 0;
         let (result, read) = self.decoder.decode_to_string_without_replacement(bytes, &mut self.text, is_last);
         self.input.consume(read);
+        let nul = self.text.find('\0');
+        self.text.truncate(nul.unwrap_or(self.text.len()));
         self.line += self.text.matches('\n').count();
         self.state = match result {
+            _ if nul.is_some() => State::Nul,
             DecoderResult::Malformed(..) => State::Malformed,
             DecoderResult::InputEmpty if is_last => State::Ended,
             DecoderResult::InputEmpty | DecoderResult::OutputFull => State::Open,
@@ -112,6 +129,7 @@ impl<R: BufRead> BufRead for Reader<R> {
                 State::Open => self.decode_more()?,
                 State::Ended => break,
                 State::Malformed => return Err(malformed(self.line, self.decoder.encoding())),
+                State::Nul => return Err(has_nul(self.line)),
             }
         }
         Ok(&self.text.as_bytes()[self.consumed..])
@@ -132,6 +150,12 @@ impl<R: BufRead> Read for Reader<R> {
 
 fn malformed(line: usize, encoding: &'static Encoding) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, format!("line {line} is not valid {}: save it as UTF-8", encoding.name()))
+}
+
+fn has_nul(line: usize) -> io::Error {
+    let message =
+        format!("line {line} has a NUL, as in UTF-32 or in UTF-16 without a byte order mark: save it as UTF-8");
+    io::Error::new(ErrorKind::InvalidData, message)
 }
 
 #[cfg(test)]
@@ -177,6 +201,14 @@ mod tests {
             (b"\xfe\xff\xd8\x3c\0a", "line 1 is not valid UTF-16BE"),
         ] {
             assert_eq!(decoded(bytes), Err(format!("{expected}: save it as UTF-8")));
+        }
+    }
+
+    #[test]
+    fn other_encodings_are_refused_for_their_nul() {
+        for (bytes, line) in [(&b"{\0}\0"[..], 1), (b"\xff\xfe\0\0{\0\0\0", 1), (b"a\nb\n\0c", 3)] {
+            let error = decoded(bytes).unwrap_err();
+            assert!(error.starts_with(&format!("line {line} has a NUL, as in UTF-32")), "{error}");
         }
     }
 

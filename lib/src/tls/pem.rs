@@ -105,10 +105,6 @@ pub fn blocks(file: &[u8]) -> Result<Vec<Block>, PemError> {
     let mut open: Option<Open<'_>> = None;
     for (line, mut rest) in (1..).zip(text::lines(&text)) {
         let error = |problem: &str| Err(PemError::at(line, problem));
-        // Such a line must not pass for a comment: `>>` in PowerShell appends a block with a NUL after each letter.
-        if rest.contains('\0') {
-            return error("PEM has no NUL characters: save the whole file as PEM, in UTF-8");
-        }
         // Files that are joined without a line end have the end of a block and the next beginning on one line.
         loop {
             rest =
@@ -214,7 +210,7 @@ mod tests {
             (LIST.replace("END X509 CRL", "END CERTIFICATE"), "line 4: the block \"X509 CRL\" has no end"),
             (LIST.replace("-----END X509 CRL-----", AUTHORITY), "line 4: the block \"X509 CRL\" has no end"),
             (LIST.replace('\n', "\\n"), "line 4: the block \"X509 CRL\" has no end"),
-            (utf16, "line 4: PEM has no NUL characters"),
+            (utf16, "line 4 has a NUL"),
         ] {
             let error = read(format!("{AUTHORITY}\r\n{list}")).unwrap_err();
             assert!(error.starts_with(expected), "{list:?}: {error}");

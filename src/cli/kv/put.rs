@@ -8,7 +8,7 @@ use serde_json::json;
 use traitwire::Executed;
 use traitwire_kv::call::CallError;
 use traitwire_kv::services::kv::{Fence, Operation, OperationResult, Txn};
-use traitwire_schema::text::decode;
+use traitwire_schema::text::decode_with_nul;
 
 use super::keys::{changed_since, failed, write_failed};
 use super::{Options, STANDARD_INPUT, check_size, failure, lock_and_token, read_bounded, read_file};
@@ -139,7 +139,7 @@ impl Put {
 /// The text of a value. `name` is what errors call its source.
 fn text(name: &str, bytes: &[u8]) -> Result<String, Failure> {
     let refuse = |why: String| Failure::usage(format!("{name}: {why}. Encode binary data, for example as base64"));
-    let value = decode(bytes).map_err(|error| refuse(error.to_string()))?;
+    let value = decode_with_nul(bytes).map_err(|error| refuse(error.to_string()))?;
     // Data that only begins like a byte order mark would be stored as other bytes.
     if value.contains('\0') && value.as_bytes() != bytes {
         return Err(refuse("it has a byte order mark and NUL characters: save it as UTF-8 without a mark".to_owned()));
