@@ -134,7 +134,8 @@ impl<M: RawStateMachine> Node<M> {
     /// See [`OpenError`].
     pub fn open(config: &NodeConfig, machine: M) -> Result<Self, OpenError> {
         let rsm = RsmHandle::open(config, machine)?;
-        Ok(Self { inner: DynNode::new(rsm.as_dyn().clone(), Others::with_config(config)), rsm })
+        let others = Others::with_config(config, &rsm.raft().profile().peers);
+        Ok(Self { inner: DynNode::new(rsm.as_dyn().clone(), others), rsm })
     }
 
     /// Returns a node over a state machine that already runs. It reaches the other nodes through these clients. Must be

@@ -11,7 +11,7 @@ use crate::common::process::traitwire;
 use crate::common::wait::promised;
 use crate::recorded::{Contents, Kind, Recorded};
 use crate::services::repeat_calls;
-use crate::{program, releases, releases_with, succeed, unpack, wait_for_versions};
+use crate::{output, program, releases, releases_with, succeed, unpack, wait_for_versions};
 
 /// The frozen logs have more than this number of entries after their snapshots.
 const REPLAYED_ENTRIES_MIN: u64 = 40;
@@ -54,6 +54,23 @@ async fn two_of_three_nodes_raise_an_old_log_even_if_versions_are_held() {
                 .await;
         }
     }
+}
+
+/// That log names no members, and the cluster gets no id while one is missing. So only the identity files list them.
+#[tokio::test]
+async fn nodes_of_the_first_release_miss_their_third_member_also_without_peers() {
+    let release = releases().into_iter().find(|release| release.ends_with("e682fa9")).unwrap();
+    let mut machines = start_without_third_node(&release, &[]).await;
+    machines.kill_all().await;
+    for id in [1, 2] {
+        machines.start(id, &[]).await;
+    }
+    for id in [1, 2] {
+        machines.write(&[id], &format!("~through-{id}")).await;
+    }
+    let status = output(program().args(["status", "--endpoints"]).arg(machines.url(1))).await;
+    let printed = String::from_utf8_lossy(&status.stdout);
+    assert!(!status.status.success() && printed.contains(&machines.url(3)), "{printed}");
 }
 
 /// The logs name the nodes with the older binary, and each `answers.json` says since when its node runs which.

@@ -70,8 +70,10 @@ impl Other {
 }
 
 impl Others {
-    /// Creates a client for each other node in the configuration.
-    pub(super) fn with_config(NodeConfig { id, cluster, peers, http, .. }: &NodeConfig) -> Self {
+    /// Creates a client for each of the other `peers`. Those are the ones that Raft calls: of the configuration, or
+    /// else of the data directory.
+    pub(super) fn with_config(config: &NodeConfig, peers: &BTreeMap<NodeId, String>) -> Self {
+        let NodeConfig { id, cluster, http, .. } = config;
         let own_urls = Mutex::new(OwnUrls::new(peers));
         let mut others = Self { cluster: cluster.clone(), http: http.clone(), own_urls, ..Self::with_clients(*id, []) };
         for (peer, url) in peers {
@@ -237,8 +239,8 @@ mod tests {
 
     #[test]
     fn other_nodes_follow_the_membership_and_urls_of_the_command_line_take_precedence() {
-        let others =
-            Others::with_config(&NodeConfig::new("test", 1, "data").peer(1, "http://a:1").peer(2, "http://b:1"));
+        let config = NodeConfig::new("test", 1, "data").peer(1, "http://a:1").peer(2, "http://b:1");
+        let others = Others::with_config(&config, &config.peers);
         others.follow(&Membership::from_voters([1, 2, 3]));
         assert_eq!(others.urls().len(), 2, "a membership without URLs changes nothing");
 

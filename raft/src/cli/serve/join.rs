@@ -80,7 +80,11 @@ fn decide(list: &MemberList, id: Option<NodeId>, cluster: Option<&str>) -> Resul
         ));
     }
     let Some(cluster_id) = list.cluster_id else {
-        return Err("the cluster has no id yet: first start all its nodes with this version of the binary".to_owned());
+        return Err(
+            "the cluster has no id yet: first start all its members with this binary, or `member remove` those that \
+                    do not return"
+                .to_owned(),
+        );
     };
     let ids = || list.members.iter().map(|member| member.id);
     if let Some(id) = id
