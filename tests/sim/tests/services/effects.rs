@@ -97,9 +97,9 @@ fn each_bug_of_effects_is_found() {
         let said: &[&str] = match bug {
             EffectBug::TimerRunsTwice => &["timer"],
             // One node differs from the others, which shows first in a check, at a subscriber, in the time that no
-            // timer holds back there, or when it runs a later timer.
+            // timer holds back there, when it runs a later timer, or in the states at the end.
             EffectBug::SnapshotForgetsTimers => {
-                &["its state cannot be trusted", "a subscriber", "has the time", "not the first one"]
+                &["its state cannot be trusted", "a subscriber", "has the time", "not the first one", "differ in"]
             }
             EffectBug::TimerRunsEarly => &["early"],
             EffectBug::TimerNeverRuns => &["has not run"],
