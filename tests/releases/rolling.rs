@@ -23,7 +23,8 @@ use crate::common::history::{RecordedClient, Recorder};
 use crate::common::machines::{Machines, PATIENCE, Program};
 use crate::common::process::{example, new_command, traitwire};
 use crate::common::wait::{promised, until, within};
-use crate::wait_for_versions;
+use crate::recorded::Contents;
+use crate::{program, releases, succeed, unpack, wait_for_versions};
 
 const WORKERS: u64 = 32;
 const KEYS: u64 = 16;
@@ -92,6 +93,27 @@ async fn a_store_under_load_is_rolled_back_while_its_versions_are_held() {
     stage(&mut machines, "old nodes", &[1, 2, 3]).await;
     agree(&machines).await;
     load.check(&mut machines).await;
+}
+
+/// A recovery saves a state at the versions of its log, and a leader may send such a snapshot to any member.
+#[tokio::test]
+#[ignore = "builds the binaries of a release"]
+async fn the_last_release_reads_todays_snapshot_of_any_old_state() {
+    let old = released(last_release(), "traitwire").await;
+    for release in releases() {
+        let mut machines = Machines::with_program(1, Program::Store(old.clone())).await;
+        unpack(&release, "one-node", machines.data(1).parent().unwrap()).await;
+        succeed(program().args(["recover", "--force-new-cluster"]).arg(machines.data(1))).await;
+        machines.start(1, &[]).await;
+        machines.write(&[1], "~first").await;
+        let contents = Contents::read(&release, "one-node");
+        let gets = Vec::from_iter(contents.calls.iter().filter(|call| call.method == "get"));
+        assert!(!gets.is_empty());
+        for get in gets {
+            let (status, reply) = contents.send(get, async || machines.url(1)).await;
+            contents.compare(get, status, &reply);
+        }
+    }
 }
 
 /// The queue has tables, timers and events, so each binary also reads the rows that the other has written.
