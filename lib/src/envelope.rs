@@ -13,6 +13,20 @@ pub(crate) const COMPRESSED: u8 = 1;
 /// The flags of the last envelope in Connect, which says how the stream has ended.
 pub(crate) const END: u8 = 2;
 
+/// The envelopes in the base64 of gRPC-Web. Each piece that a client has sent may have padding of its own.
+#[cfg(feature = "grpc")]
+pub(crate) fn from_text(text: &[u8]) -> Result<Bytes, base64::DecodeError> {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::STANDARD_PAD_INDIFFERENT;
+
+    // Four characters of base64 are three bytes.
+    let mut bytes = Vec::with_capacity(text.len() / 4 * 3);
+    for piece in text.trim_ascii().split(|byte| *byte == b'=').filter(|piece| !piece.is_empty()) {
+        STANDARD_PAD_INDIFFERENT.decode_vec(piece, &mut bytes)?;
+    }
+    Ok(bytes.into())
+}
+
 /// The flags and the length of the message at the beginning of `bytes`; `None` if there are fewer than 5 bytes.
 pub(crate) fn head(bytes: &[u8]) -> Option<(u8, usize)> {
     let [flags, length @ ..] = *bytes.first_chunk::<HEAD_BYTES>()?;

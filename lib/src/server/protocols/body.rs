@@ -60,7 +60,7 @@ impl Beginning {
             Layout::Plain => return None,
             Layout::Envelope => envelope::head(bytes)?,
             #[cfg(feature = "grpc")]
-            Layout::EnvelopeInBase64 => envelope::head(&super::grpc::from_text(bytes).ok()?)?,
+            Layout::EnvelopeInBase64 => envelope::head(&envelope::from_text(bytes).ok()?)?,
         };
         Some(length.saturating_add(envelope::HEAD_BYTES))
     }

@@ -10,8 +10,6 @@ mod wire;
 use std::sync::Arc;
 
 use axum::body::Body;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD_PAD_INDIFFERENT;
 use bytes::Bytes;
 use http::request::Parts;
 use http::{Method, Response, StatusCode, Version, header};
@@ -253,7 +251,11 @@ async fn read_call(
         let (is_compressed, message) = if wire.protocol == Protocol::Connect {
             (is_gzip?, message)
         } else {
-            let enveloped = if wire.protocol == Protocol::WebText { from_text(&message)? } else { message };
+            let enveloped = if wire.protocol == Protocol::WebText {
+                envelope::from_text(&message).map_err(|error| damaged(format!("the body is not base64: {error}")))?
+            } else {
+                message
+            };
             let (flags, message) = only_message(&enveloped)?;
             (is_compressed(flags, is_gzip?)?, message)
         };
@@ -299,15 +301,4 @@ fn is_compressed(flags: u8, is_gzip: bool) -> RpcResult<bool> {
         envelope::COMPRESSED => Err(damaged("a message is compressed, but no header says how")),
         _ => Err(damaged(format!("an envelope has the unknown flags {flags}"))),
     }
-}
-
-/// The bytes of a body in base64. Each piece that a client has sent may have padding of its own.
-pub(super) fn from_text(text: &[u8]) -> RpcResult<Bytes> {
-    // Four characters of base64 are three bytes.
-    let mut bytes = Vec::with_capacity(text.len() / 4 * 3);
-    for piece in text.trim_ascii().split(|byte| *byte == b'=').filter(|piece| !piece.is_empty()) {
-        let decoded = STANDARD_PAD_INDIFFERENT.decode_vec(piece, &mut bytes);
-        decoded.map_err(|error| damaged(format!("the body is not base64: {error}")))?;
-    }
-    Ok(bytes.into())
 }
