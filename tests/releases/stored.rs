@@ -12,6 +12,7 @@ mod persisted_log;
 mod registry;
 mod rooms;
 mod shop;
+mod tally;
 
 use std::path::{Path, PathBuf};
 
