@@ -131,7 +131,7 @@ async fn an_export_is_imported_byte_for_byte() {
         (r#"{"key":"a","valeu":"1"}"#, "unknown field `valeu`"),
         (r#"{"key":"","value":""}"#, "1 to 65536 bytes"),
         (r#"["a","1"]"#, "a line of its own"),
-        ("{\0\"\0", "key must be a string"),
+        ("{\0\"\0", "has a NUL"),
     ] {
         std::fs::write(&path, format!("{exported}{bad}")).unwrap();
         let (code, _, error) = run(to.url(), &line).await;
