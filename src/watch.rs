@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
+use traitwire::codegen::StreamMemory;
 use traitwire::stream::{ItemSender, RpcStream};
 use traitwire::{RpcError, RpcResult};
 pub use traitwire_raft::WatchPermit;
@@ -123,7 +124,7 @@ impl<S: ReadState> Watching<S> {
             Some((revision, changes))
         })?;
         let Some((revision, changes)) = few else { return self.report_many(ranges, items).await };
-        items.send(Changes { revision: Some(revision), restart: true, changes: changes.into() }).await?;
+        items.hand_over(Changes { revision: Some(revision), restart: true, changes: changes.into() }).await?;
         Ok(revision)
     }
 
@@ -143,7 +144,7 @@ impl<S: ReadState> Watching<S> {
                 changes.push(current_key(key, found));
                 if bytes >= INITIAL_BYTES {
                     let changes = std::mem::take(&mut changes).into();
-                    items.send(Changes { revision: None, restart, changes }).await?;
+                    items.hand_over(Changes { revision: None, restart, changes }).await?;
                     restart = false;
                     bytes = 0;
                 }
@@ -153,7 +154,7 @@ impl<S: ReadState> Watching<S> {
         }
         // The place of the copy is given back first, because the last report may wait for a slow caller.
         drop(scan);
-        items.send(Changes { revision: Some(revision), restart, changes: changes.into() }).await?;
+        items.hand_over(Changes { revision: Some(revision), restart, changes: changes.into() }).await?;
         Ok(revision)
     }
 
@@ -164,12 +165,14 @@ impl<S: ReadState> Watching<S> {
             None if initial => self.report_current(&view.ranges, &items).await?,
             None => {
                 let revision = look(&*self.node, |revision, _| revision)?;
-                items.send(Changes { revision: Some(revision), ..Changes::default() }).await?;
+                items.hand_over(Changes { revision: Some(revision), ..Changes::default() }).await?;
                 revision
             }
         };
         let revision = rules::watch_begins_after(revision, || self.node.revision());
-        self.follow(&self.events.watch(view, revision)?, &items).await
+        // A report is copied several times on its way out, so it must not be larger than what a stream may keep.
+        let watcher = self.events.watch(view, revision)?.with_page_bytes_max(StreamMemory::shared().bytes_max());
+        self.follow(&watcher, &items).await
     }
 
     /// Sends the watcher's changes to `items`, and while there are none, the current revision now and then.
@@ -196,7 +199,7 @@ impl<S: ReadState> Watching<S> {
                 is_progress_due = false;
                 let revision = if is_idle { revision.max(current) } else { revision };
                 progress.mark_unchanged();
-                items.send(Changes { revision: Some(revision), restart: false, changes }).await?;
+                items.hand_over(Changes { revision: Some(revision), restart: false, changes }).await?;
                 reported_at = Instant::now();
             }
             if let Some(error) = closing_error {

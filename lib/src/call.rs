@@ -1,6 +1,7 @@
 //! One call on its way: what a transport carries, what a layer sees, and what a handler can ask about its caller.
 
 mod reply_headers;
+mod slot;
 mod typed_errors;
 
 use std::any::Any;
@@ -20,10 +21,11 @@ use traitwire_schema::MethodDescriptor;
 #[cfg(feature = "grpc")]
 pub(crate) use self::reply_headers::EarlyHeaders;
 pub(crate) use self::reply_headers::ReplyHeaders;
+pub(crate) use self::slot::{Items, StreamItem, StreamSlot};
 use self::typed_errors::ReceivedTypedErrors;
 use crate::error::{Executed, RpcError, Subject};
 use crate::log::HeaderNames;
-use crate::stream::StreamSlot;
+use crate::memory::Memory;
 
 /// The header with the id of the client, a decimal number.
 pub static CLIENT_ID: HeaderName = HeaderName::from_static("x-client-id");
@@ -88,6 +90,8 @@ pub struct Call {
     pub(crate) stream: Option<StreamSlot>,
     /// Where the handler finds the stream of the caller. `None` if it sends a single message.
     pub(crate) input: Option<StreamSlot>,
+    /// The budgets that the call is charged to. `None` unless a server has admitted it.
+    pub(crate) memory: Option<Arc<Memory>>,
 }
 
 /// The headers of a request that only mean something to the server that has received it: they describe its connection
@@ -134,6 +138,7 @@ impl Call {
             shares_headers: false,
             stream: None,
             input: None,
+            memory: None,
         }
     }
 
@@ -167,7 +172,7 @@ impl Call {
 
     /// What the handler needs: its context, and the method and arguments to dispatch.
     pub(crate) fn into_context(self) -> (CallContext, Cow<'static, str>, Bytes) {
-        let Self { deadline, headers, extensions, reply_headers, shares_headers, stream, input, .. } = self;
+        let Self { deadline, headers, extensions, reply_headers, shares_headers, stream, input, memory, .. } = self;
         let context = CallContext {
             deadline,
             headers,
@@ -176,6 +181,7 @@ impl Call {
             shares_headers,
             stream,
             input,
+            memory,
             wrapped: None,
             outlives_caller: outlives_caller(self.descriptor),
             typed_errors: ReceivedTypedErrors::default(),
@@ -284,6 +290,7 @@ pub struct CallContext {
     pub(crate) shares_headers: bool,
     pub(crate) stream: Option<StreamSlot>,
     pub(crate) input: Option<StreamSlot>,
+    pub(crate) memory: Option<Arc<Memory>>,
     /// The `WrappedLayers` for calls inside this one. They are held as `Any`, because their module uses this one.
     pub(crate) wrapped: Option<Arc<dyn Any + Send + Sync>>,
     /// Whether the handler runs to its end even if its caller gives up.
@@ -314,6 +321,11 @@ impl CallContext {
     #[doc(hidden)]
     pub fn read_headers<T>(read: impl FnOnce(&HeaderMap) -> T) -> Option<T> {
         CURRENT.try_with(|context| read(&context.headers)).ok()
+    }
+
+    /// The budgets of the call that this task serves. `None` unless a server has admitted that.
+    pub(crate) fn current_memory() -> Option<Arc<Memory>> {
+        CURRENT.try_with(|context| context.memory.clone()).ok().flatten()
     }
 
     /// The layers for calls inside the one that this task serves.
@@ -462,6 +474,7 @@ impl From<&Call> for CallContext {
             shares_headers: call.shares_headers,
             stream: call.stream.clone(),
             input: call.input.clone(),
+            memory: call.memory.clone(),
             wrapped: None,
             outlives_caller: outlives_caller(call.descriptor),
             typed_errors: ReceivedTypedErrors::default(),

@@ -8,6 +8,7 @@ pub mod not_http;
 mod respond;
 mod result_alias;
 mod status;
+mod stream_memory;
 mod streams;
 mod task;
 
@@ -24,7 +25,7 @@ pub use crate::dispatch::{to_wire, unknown_method};
 pub use crate::error::internal::log_and_hide;
 pub use crate::handler::panic_error;
 pub use crate::json::decode::{
-    UnknownFields, blames_usual_form, check_version, only_field, usual_form, variants, variants_in,
+    UnknownFields, blames_usual_form, check_version, only_field, tree_bytes, usual_form, variants, variants_in,
 };
 pub use crate::json::text;
 pub use crate::json::verbatim::Verbatim;
@@ -47,6 +48,7 @@ pub use status::{
     HasCodes, HasStatus, HasText, LogsCauses, LogsDebug, LogsDisplay, LogsDocs, NoCodes, NoStatus, NoText, Probe,
     Shown, Status,
 };
+pub use stream_memory::StreamMemory;
 pub use streams::{
     Position, Streams, answer_with_items, answer_with_stream, answer_with_stream_typed, ask_for_stream,
     ask_for_stream_typed, last_position, position_of, set_position,

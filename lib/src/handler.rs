@@ -53,12 +53,16 @@ impl Endpoint for ServerEndpoint {
     }
 
     /// Runs the handler. The deadline is checked again, since the layers may have shortened it or used up the time.
-    async fn finish(&self, call: Call) -> RpcResult<Bytes> {
+    async fn finish(&self, mut call: Call) -> RpcResult<Bytes> {
         let method = call.descriptor;
         let deadline = call.deadline;
         if !call.is_read_only() {
             // A layer may have made this call out of a read-only one. An error must then say whether it was executed.
             self.may_change_state.store(true, Ordering::Relaxed);
+        }
+        // A layer may have made a new call in place of the one that the server has admitted.
+        if call.memory.is_none() {
+            call.memory = CallContext::current_memory();
         }
         let run = self.runs.begin(&call);
         if is_past(deadline) {

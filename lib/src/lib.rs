@@ -137,6 +137,7 @@ mod json;
 mod jsonrpc;
 mod layer;
 pub mod log;
+mod memory;
 mod mount;
 #[cfg(all(any(test, feature = "testing"), feature = "client", feature = "server"))]
 mod network;

@@ -284,6 +284,7 @@ impl RpcClient {
             shares_headers: false,
             stream: None,
             input: None,
+            memory: None,
         };
         CallContext::inherit(&mut call, self.shared.subject);
         Ok(call)

@@ -17,6 +17,7 @@
 //!   only up to `Limits::shutdown_timeout`.
 //! - Every body, batch, queue, connection and wait has a named bound: a field of [`Limits`], or a constant beside the
 //!   code that enforces it.
+//! - What a caller makes the server hold is charged to a budget of `crate::memory::Memory`.
 //! - A stream that is cut off ends with an error, in both directions.
 //! - Peers have limits of their own, so that clients cannot depose a leader by crowding out its messages. Anybody can
 //!   claim to be a peer, unless the server checks that, as a node with mutual TLS (mTLS) does.

@@ -35,8 +35,8 @@
 //! # }
 //! ```
 //!
-//! An item is made when the caller has room for it. So a slow caller slows down its own stream, and costs no memory. A
-//! caller that drops the stream ends it, and the server drops its side.
+//! An item is made when the caller has room for it. So a slow caller slows down its own stream, and no items pile up.
+//! A caller that drops the stream ends it, and the server drops its side.
 //!
 //! # Streams from callers
 //!
@@ -108,11 +108,13 @@ pub use futures_util::{Stream, StreamExt};
 
 use crate::error::RpcResult;
 
+pub(crate) use self::generate::HAS_NEXT_ITEM;
 pub use self::generate::{ItemSender, generate};
 pub use self::shared::Shared;
 #[cfg(feature = "client")]
 pub(crate) use self::wire::Line;
-pub(crate) use self::wire::{Items, StreamItem, StreamSlot, cut_off};
+pub(crate) use self::wire::cut_off;
+pub(crate) use crate::call::{Items, StreamItem, StreamSlot};
 
 /// A reply, or the only parameter of a method, that consists of items. An error is the last one.
 pub type RpcStream<T> = Pin<Box<dyn Stream<Item = RpcResult<T>> + Send>>;

@@ -170,7 +170,6 @@ pub use self::history::{assert_history_holds, assert_history_holds_with_tasks};
 pub use self::leading::Leading;
 #[cfg(feature = "cli")]
 pub(crate) use self::leading::LeadingWork;
-pub use self::live::LIVE_QUERIES_MAX;
 #[cfg(feature = "cli")]
 pub(crate) use self::local::DynLocalServer;
 pub use self::local::LocalServer;

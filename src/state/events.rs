@@ -5,12 +5,12 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use tokio::sync::watch;
 use traitwire::stream::Shared;
 use traitwire::sync::Mutex;
-use traitwire::{RpcError, RpcResult};
+use traitwire::{Code, RpcError, RpcResult};
 use traitwire_raft::rsm::{EventLog, events_gone};
 
 use super::change::{Event, Head};
@@ -35,8 +35,10 @@ const PROGRESS_BYTES: usize = KEPT_BYTES_MAX / 4;
 /// A page ends after the revision with which it reaches this size.
 const PAGE_BYTES: usize = 64 << 10;
 
-/// How many pages are kept for other watchers with the same view.
+/// How many pages are kept for other watchers with the same view, and how large they may be together. The newest one
+/// is kept whatever its size, since all watchers of a change ask for the same.
 const SHARED_PAGES_MAX: usize = 32;
+const SHARED_BYTES_MAX: usize = 2 * SHARED_PAGES_MAX * PAGE_BYTES;
 
 /// The latest changes.
 #[derive(Default)]
@@ -53,6 +55,7 @@ pub struct Watcher {
     events: Arc<Events>,
     view: Arc<View>,
     inbox: Arc<Inbox>,
+    page_bytes_max: usize,
 }
 
 /// What a watcher sees of the changes.
@@ -81,7 +84,9 @@ struct Ring {
 struct SharedPage {
     /// The revision of its first change.
     first: u64,
-    view: Arc<View>,
+    /// Weak, because a view can be large, and is charged only to its watcher.
+    view: Weak<View>,
+    bytes: usize,
     page: Page,
 }
 
@@ -162,7 +167,7 @@ impl Events {
         if view.previous {
             ring.with_previous.push(view.clone());
         }
-        Ok(Watcher { events: self.clone(), view, inbox })
+        Ok(Watcher { events: self.clone(), view, inbox, page_bytes_max: usize::MAX })
     }
 
     /// Fails if the changes after a revision are no longer all there.
@@ -197,7 +202,22 @@ fn gone(revision: u64, oldest: u64) -> RpcError {
     events_gone("changes", [revision, oldest], "begin again with `initial`")
 }
 
+/// The error for a watcher that cannot be given the changes of `revision`. Another attempt would fail too.
+fn too_large(revision: u64, bytes_max: usize) -> RpcError {
+    let message = format!(
+        "the changes of revision {revision} have more than {bytes_max} bytes, the limit of this node: begin again with \
+         `initial`, or watch without `previous`"
+    );
+    RpcError::new(Code::OutOfRange, message)
+}
+
 impl Watcher {
+    /// Makes the watcher fail at a revision whose changes have more than `bytes`, since a page has them all.
+    pub(crate) fn with_page_bytes_max(mut self, bytes: usize) -> Self {
+        self.page_bytes_max = bytes;
+        self
+    }
+
     /// Completes once there may be a new change.
     pub async fn changed(&self) {
         self.inbox.changed.notified().await;
@@ -209,14 +229,14 @@ impl Watcher {
     /// # Errors
     /// If they are no longer all there.
     pub fn next_page(&self) -> RpcResult<Page> {
-        let Self { events, view, inbox } = self;
+        let Self { events, view, inbox, page_bytes_max } = self;
         let mut ring = events.ring.lock();
         // The inbox has the revision of the first change that the watcher may have missed, and is empty afterwards.
         let page = match inbox.take() {
             Some(first) => {
                 // Changes of other keys may be gone; this one must be there.
                 ring.check(first - 1)?;
-                ring.page(view, first)?
+                ring.page(view, first, *page_bytes_max)?
             }
             None => None,
         };
@@ -240,12 +260,13 @@ impl View {
 impl Ring {
     /// The page that begins with the first change that `view` shows at revision `first` or later; `None` if there is no
     /// such change. The page is cached if it has several watchers. Fails if the view needs a previous value that was
-    /// freed.
-    fn page(&mut self, view: &Arc<View>, first: u64) -> RpcResult<Option<Page>> {
+    /// freed, or if the page would have more than `bytes_max`.
+    fn page(&mut self, view: &Arc<View>, first: u64, bytes_max: usize) -> RpcResult<Option<Page>> {
         let Some(Event { revision: first, .. }) = self.since(first).find(|event| view.shows(event)) else {
             return Ok(None);
         };
-        let is_same_view = |other: &Arc<View>| Arc::ptr_eq(other, view) || other == view;
+        let is_same_view =
+            |other: &Weak<View>| other.upgrade().is_some_and(|other| Arc::ptr_eq(&other, view) || other == *view);
         let shared = self.pages.iter().find(|shared| shared.first == first && is_same_view(&shared.view));
         if let Some(SharedPage { page, .. }) = shared {
             return Ok(Some(page.clone()));
@@ -254,6 +275,8 @@ impl Ring {
         let watchers = self.watchers.count(&view.ranges);
         let mut changes = Vec::new();
         let mut bytes = 0;
+        // A view without previous values copies less than `bytes`.
+        let mut copied_bytes = 0;
         let mut page = Page { revision: first, watchers, ..Page::default() };
         for event in self.since(first) {
             page.is_full = rules::page_ends(bytes, PAGE_BYTES, event.revision > page.revision);
@@ -266,15 +289,30 @@ impl Ring {
                     return Err(gone(first - 1, event.revision));
                 }
                 bytes += event.bytes();
-                changes.push(event.change(view.previous));
+                let change = event.change(view.previous);
+                copied_bytes += [&change.value, &change.previous].into_iter().flatten().map(String::len).sum::<usize>();
+                if copied_bytes > bytes_max {
+                    return Err(too_large(event.revision, bytes_max));
+                }
+                changes.push(change);
             }
         }
         page.changes = changes.into();
         if watchers > 1 {
-            self.pages.truncate(SHARED_PAGES_MAX - 1);
-            self.pages.push_front(SharedPage { first, view: view.clone(), page: page.clone() });
+            self.share(SharedPage { first, view: Arc::downgrade(view), bytes, page: page.clone() });
         }
         Ok(Some(page))
+    }
+
+    /// Keeps a page for other watchers, and drops the oldest ones that no longer fit beside it.
+    fn share(&mut self, page: SharedPage) {
+        let mut total_bytes = page.bytes;
+        let fitting = self.pages.iter().take(SHARED_PAGES_MAX - 1).take_while(|older| {
+            total_bytes += older.bytes;
+            total_bytes <= SHARED_BYTES_MAX
+        });
+        self.pages.truncate(fitting.count());
+        self.pages.push_front(page);
     }
 }
 
@@ -296,8 +334,6 @@ impl fmt::Debug for Events {
 
 #[cfg(test)]
 mod tests {
-    use traitwire::Code;
-
     use super::*;
 
     fn only(range: KeyRange) -> View {
@@ -348,6 +384,23 @@ mod tests {
         for watcher in [one, late] {
             let page = watcher.next_page().unwrap();
             assert_eq!((page.changes.len(), page.changes[0].revision, page.revision), (1, 3, 3));
+        }
+    }
+
+    #[test]
+    fn large_pages_are_not_kept_for_others_and_a_watcher_fails_at_its_limit() {
+        let events = Arc::new(Events::default());
+        let watch = || events.watch(View::default(), 0).unwrap();
+        let [reading, _other] = [watch(), watch()];
+        let limited = watch().with_page_bytes_max(SHARED_BYTES_MAX / 2 - 1);
+        let value = "v".repeat(SHARED_BYTES_MAX / 2);
+        for revision in 1..=3 {
+            events.add(&mut vec![Event::new(revision, "key", revision, Some(&value), None)]);
+            if revision == 1 {
+                assert_eq!(limited.next_page().unwrap_err().code(), Code::OutOfRange);
+            }
+            assert_eq!(reading.next_page().unwrap().revision, revision);
+            assert_eq!(events.ring.lock().pages.len(), 1);
         }
     }
 

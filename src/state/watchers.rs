@@ -96,6 +96,7 @@ impl Watchers {
 
     /// Removes a watcher that was added with the same ranges.
     pub(super) fn remove(&mut self, ranges: &[KeyRange], inbox: &Arc<Inbox>) {
+        let mut has_others = false;
         for range in or_all(ranges) {
             match kind(range) {
                 Kind::Key(key) => {
@@ -111,8 +112,12 @@ impl Watchers {
                         }
                     }
                 }
-                Kind::Other => self.others.retain(|(_, other)| !Arc::ptr_eq(other, inbox)),
+                Kind::Other => has_others = true,
             }
+        }
+        // One pass removes all of them.
+        if has_others {
+            self.others.retain(|(_, other)| !Arc::ptr_eq(other, inbox));
         }
     }
 
@@ -146,11 +151,13 @@ impl Watchers {
     }
 
     /// The greatest number of watchers that share exactly one of these ranges. Those of overlapping ranges do not
-    /// count.
+    /// count. Of the ranges that are neither a key nor a prefix, only the first counts, since each takes a search.
     pub(super) fn count(&self, ranges: &[KeyRange]) -> usize {
+        let mut has_searched = false;
         let counts = or_all(ranges).iter().map(|range| match kind(range) {
             Kind::Key(key) => self.keys.get(key).map_or(0, Vec::len),
             Kind::Prefix(prefix) => self.prefixes.get(prefix).map_or(0, Vec::len),
+            Kind::Other if std::mem::replace(&mut has_searched, true) => 0,
             Kind::Other => self.others.iter().filter(|(other, _)| other == range).count(),
         });
         counts.max().unwrap_or_default()

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use traitwire_schema::{ErrorDescriptor, MessageDecoder, MethodDescriptor, schema_of};
 
-use super::respond::{ReplyFuture, respond, respond_typed, typed_error};
+use super::respond::{Charged, ReplyFuture, respond, respond_typed, typed_error};
 use super::status::Status;
 use crate::error::{RpcError, RpcResult};
 use crate::json::decode::{self, Checks, UnknownFields};
@@ -161,10 +161,10 @@ pub fn error_response<M: Method<INDEX>, const INDEX: usize>(
 pub(super) fn screened<M: Method<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     json: &str,
-) -> RpcResult<M::Arguments> {
+) -> RpcResult<Charged<M::Arguments>> {
     let mut arguments = None;
-    decode::screened(method, json, M::PARAMETER, const { checks::<M, INDEX>() }, &mut arguments)?;
-    Ok(arguments.expect("they were decoded"))
+    let reservation = decode::screened(method, json, M::PARAMETER, const { checks::<M, INDEX>() }, &mut arguments)?;
+    Ok((arguments.expect("they were decoded"), reservation))
 }
 
 pub(super) const fn checks<M: Method<INDEX>, const INDEX: usize>() -> Checks {

@@ -13,7 +13,8 @@ use super::bounds::{Method, checks};
 use super::respond::{encode_reply, encode_reply_into, typed_error, unencodable};
 use super::status::Status;
 use crate::error::{RpcError, RpcResult};
-use crate::json::{decode, encode};
+use crate::json::decode::{self, Charge};
+use crate::json::encode;
 
 /// A method that can read its arguments in place.
 pub trait InPlace<const INDEX: usize>: Method<INDEX> {
@@ -85,7 +86,8 @@ pub fn received<M: InPlace<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
 ) -> Option<String> {
-    let is_all_read = decode::in_place::<M::Borrowed<'_>>(arguments).is_some_and(|(_, has_skipped)| !has_skipped);
+    let decoded = decode::in_place::<M::Borrowed<'_>>(method, arguments, Charge::Nothing);
+    let is_all_read = decoded.is_some_and(|(_, has_skipped)| !has_skipped);
     if is_all_read { None } else { Some(decode::received(method, arguments, &mut None::<M::Arguments>)) }
 }
 
@@ -168,25 +170,28 @@ fn with_arguments<M: InPlace<INDEX>, const INDEX: usize, T>(
     source: Source,
     call: impl for<'a> FnOnce(M::Borrowed<'a>) -> T,
 ) -> RpcResult<T> {
-    // The arguments, and whether serde has skipped a value, as it does for an unknown field. `None` if this fails.
-    let decoded = decode::in_place(json);
-    if source == Source::Caller {
-        let may_have_unknown = match &decoded {
-            Some((_, has_skipped)) => *has_skipped,
-            None => true,
-        };
-        // This applies the options `unknown_fields` and `validate` of the service.
-        decode::screen(method, json, const { checks::<M, INDEX>() }, may_have_unknown, &mut None::<M::Arguments>)?;
-    }
-    if let Some((arguments, _)) = decoded {
+    let charge = match source {
+        Source::Caller => Charge::Briefly,
+        Source::Log => Charge::Nothing,
+    };
+    // These are the options `unknown_fields` and `validate` of the service.
+    let checks = const { checks::<M, INDEX>() };
+    let mut owned = None::<M::Arguments>;
+    // Serde skips the value of an unknown field.
+    if let Some((arguments, has_skipped)) = decode::in_place(method, json, charge) {
+        if source == Source::Caller {
+            decode::screen(method, json, checks, has_skipped, &mut owned)?;
+        }
         return Ok(call(arguments));
     }
     // The arguments are invalid, or use an unusual form such as `1.0` for an integer. In the latter case, encoding them
     // again makes them readable in place.
-    let mut arguments = None;
-    decode::arguments(method, json, &mut arguments)?;
-    let arguments: M::Arguments = arguments.expect("they were decoded");
-    let json = encode::typed(&arguments).map_err(|error| unencodable(method, "message", &error))?;
+    match source {
+        Source::Caller => drop(decode::checked(method, json, checks, charge, &mut owned)?),
+        Source::Log => drop(decode::arguments(method, json, charge, &mut owned)??),
+    }
+    let json = encode::typed(&owned.expect("they were decoded"));
+    let json = json.map_err(|error| unencodable(method, "message", &error))?;
     match decode::own(&json) {
         Ok(arguments) => Ok(call(arguments)),
         Err(error) => Err(unencodable(method, "message", &error)),

@@ -7,6 +7,7 @@ use traitwire_schema::MethodDescriptor;
 use super::bounds::{Method, into_typed_error, screened};
 use super::respond::{ReplyFuture, encode_reply, typed_error};
 use super::status::Status;
+use super::stream_memory::StreamMemory;
 use super::streams::{Streams, send, stream_context};
 use crate::call::CallContext;
 use crate::error::{RpcError, RpcResult};
@@ -22,16 +23,24 @@ fn items<M: Method<INDEX>, const INDEX: usize>(
 ) -> RpcResult<RpcStream<M::Arguments>> {
     // `screened` decodes one message, and applies the options `unknown_fields` and `validate` of the service.
     let Some(slot) = CallContext::current().and_then(|context| context.input) else {
-        return Ok(stream::iter([Ok(screened::<M, INDEX>(method, arguments)?)]).boxed());
+        let (item, reservation) = screened::<M, INDEX>(method, arguments)?;
+        let keep_charge = move |item| {
+            // The closure owns the charge, which so lasts as long as the stream.
+            let _charge = &reservation;
+            Ok(item)
+        };
+        return Ok(stream::iter([item]).map(keep_charge).boxed());
     };
     let items =
         slot.take().ok_or_else(|| RpcError::internal("a layer has run a call again whose stream is used up"))?;
     let decode = move |json: Option<Bytes>| screened::<M, INDEX>(method, text(&json.unwrap_or_default())?);
     // An error is the last item, and the handler may have acted on those before it.
-    Ok(Box::pin(stream::try_unfold(items, move |mut items| async move {
+    Ok(Box::pin(stream::try_unfold((items, None), move |(mut items, last_reservation)| async move {
+        // An item stays charged until the handler asks for the next.
+        drop(last_reservation);
         let Some(item) = items.next().await else { return Ok(None) };
         match item.and_then(|item| decode(item.json)) {
-            Ok(decoded) => Ok(Some((decoded, items))),
+            Ok((decoded, reservation)) => Ok(Some((decoded, (items, reservation)))),
             Err(error) => Err(error.maybe_executed()),
         }
     })))
@@ -61,7 +70,7 @@ pub async fn answer_with_stream_from_items<'a, M: Streams<INDEX>, const INDEX: u
     // This fails, before the method runs, if the caller cannot receive a stream.
     let context = stream_context(method)?;
     let called = call(items::<M, INDEX>(method, arguments)?);
-    Ok(send::<M, INDEX>(method, called.await.map_err(fail)?, context))
+    Ok(send::<M, INDEX>(method, called.await.map_err(fail)?, StreamMemory::of_caller(), context))
 }
 
 /// Wraps an error of the method's own type in an [`RpcError`]. `status` gives it its code and message.

@@ -11,21 +11,26 @@ use super::status::Status;
 use crate::error::{RpcError, RpcResult, embedded};
 use crate::json::encode::{self, Unencodable};
 use crate::log::brief;
+use crate::memory::Reservation;
 
 /// What an async method of a trait returns after `async_trait` has rewritten it.
 pub(super) type ReplyFuture<'a, T, E> = Pin<Box<dyn Future<Output = Result<T, E>> + Send + 'a>>;
+
+/// Decoded arguments, and the charge for their memory if they are large. That is kept until their handler has ended.
+pub(super) type Charged<A> = (A, Option<Reservation>);
 
 /// Answers a call of a method whose errors are [`RpcError`]s: decodes the arguments with `arguments`, passes them to
 /// `call`, and returns the JSON of the reply.
 pub(super) async fn respond<'a, A, R>(
     method: &'static MethodDescriptor,
-    arguments: impl FnOnce() -> RpcResult<A>,
+    arguments: impl FnOnce() -> RpcResult<Charged<A>>,
     call: impl FnOnce(A) -> ReplyFuture<'a, R, RpcError>,
 ) -> RpcResult<String>
 where
     R: DeserializeOwned + Serialize,
 {
-    match call(arguments()?).await {
+    let (arguments, _reservation) = arguments()?;
+    match call(arguments).await {
         Ok(reply) => encode_reply(method, &reply),
         Err(error) => Err(error),
     }
@@ -36,7 +41,7 @@ where
 /// message come from `status` if the type has such a conversion.
 pub(super) async fn respond_typed<'a, A, R, E>(
     method: &'static MethodDescriptor,
-    arguments: impl FnOnce() -> RpcResult<A>,
+    arguments: impl FnOnce() -> RpcResult<Charged<A>>,
     status: Status<E>,
     call: impl FnOnce(A) -> ReplyFuture<'a, R, E>,
 ) -> RpcResult<String>
@@ -44,7 +49,8 @@ where
     R: DeserializeOwned + Serialize,
     E: DeserializeOwned + Serialize,
 {
-    match call(arguments()?).await {
+    let (arguments, _reservation) = arguments()?;
+    match call(arguments).await {
         Ok(reply) => encode_reply(method, &reply),
         Err(error) => Err(typed_error(method, status, error)),
     }

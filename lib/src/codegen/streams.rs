@@ -14,11 +14,12 @@ use traitwire_schema::MethodDescriptor;
 use super::bounds::{Method, into_typed_error, screened};
 use super::respond::{ReplyFuture, encode_reply, typed_error};
 use super::status::Status;
+use super::stream_memory::StreamMemory;
 use crate::call::{CallContext, LAST_EVENT_ID};
 use crate::error::{RpcError, RpcResult};
 use crate::handler::panic_error;
 use crate::rpc::RpcClient;
-use crate::stream::{RpcStream, StreamItem};
+use crate::stream::{HAS_NEXT_ITEM, RpcStream, StreamItem};
 
 /// A method whose reply is a stream of [`Method::Reply`]s.
 pub trait Streams<const INDEX: usize>: Method<INDEX> {
@@ -63,8 +64,9 @@ pub async fn answer_with_stream<'a, M: Streams<INDEX, Error = RpcError>, const I
     call: impl FnOnce(M::Arguments) -> ReplyFuture<'a, RpcStream<M::Reply>, RpcError>,
 ) -> RpcResult<String> {
     let context = stream_context(method)?;
-    let items = call(stream_arguments::<M, INDEX>(method, arguments, &context)?).await?;
-    Ok(send::<M, INDEX>(method, items, context))
+    let (arguments, memory) = stream_arguments::<M, INDEX>(method, arguments, &context)?;
+    let items = call(arguments).await?;
+    Ok(send::<M, INDEX>(method, items, memory, context))
 }
 
 /// Decodes the arguments and passes them to `call`, a method with an error type of its own. `status` gives such an
@@ -77,9 +79,10 @@ pub async fn answer_with_stream_typed<'a, M: Streams<INDEX>, const INDEX: usize>
     call: impl FnOnce(M::Arguments) -> ReplyFuture<'a, RpcStream<M::Reply>, M::Error>,
 ) -> RpcResult<String> {
     let context = stream_context(method)?;
-    let called = call(stream_arguments::<M, INDEX>(method, arguments, &context)?).await;
+    let (arguments, memory) = stream_arguments::<M, INDEX>(method, arguments, &context)?;
+    let called = call(arguments).await;
     let items = called.map_err(|error| typed_error(method, status, error))?;
-    Ok(send::<M, INDEX>(method, items, context))
+    Ok(send::<M, INDEX>(method, items, memory, context))
 }
 
 /// The id of the last item that a browser has received, if it connects again.
@@ -92,13 +95,15 @@ pub fn last_position(method: &MethodDescriptor) -> RpcResult<Option<String>> {
 }
 
 /// Answers the current call with a stream of items that are JSON already, each paired with its position if it has one.
-/// The stream is left in the context of the call, and the returned reply is empty.
+/// The stream is left in the context of the call, and the returned reply is empty. `memory` is the room for the
+/// arguments that it keeps.
 pub fn answer_with_items(
     method: &'static MethodDescriptor,
     items: RpcStream<(Option<u64>, Bytes)>,
+    memory: StreamMemory,
 ) -> RpcResult<Bytes> {
     let encode = |(id, json): (Option<u64>, _)| Ok(StreamItem { id: id.map(|id| id.to_string()), json: Some(json) });
-    put_into_slot(method, items, encode, stream_context(method)?);
+    put_into_slot(method, items, encode, memory, stream_context(method)?);
     Ok(Bytes::new())
 }
 
@@ -115,21 +120,23 @@ pub(super) fn stream_context(method: &MethodDescriptor) -> RpcResult<CallContext
     )))
 }
 
-/// Decodes the arguments of a stream, and sets the position from which it continues.
+/// Decodes the arguments of a stream, sets the position from which it continues, and makes room to keep them.
 fn stream_arguments<M: Streams<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     json: &str,
     context: &CallContext,
-) -> RpcResult<M::Arguments> {
+) -> RpcResult<(M::Arguments, StreamMemory)> {
     // This also applies the options `unknown_fields` and `validate` of the service.
-    let mut arguments = screened::<M, INDEX>(method, json)?;
+    let (mut arguments, reservation) = screened::<M, INDEX>(method, json)?;
+    // The charge moves to the budget of streams, or a few of those would keep all calls from being decoded.
+    let memory = StreamMemory::for_arguments(json.len(), reservation.map_or(0, |reservation| reservation.bytes()))?;
     // A browser that reconnects repeats its first request, and names the last item that it received in this header.
     if let Some(id) = context.headers.get(&LAST_EVENT_ID)
         && let Some(position) = M::position()
     {
         (position.set)(&mut arguments, &String::from_utf8_lossy(id.as_bytes()))?;
     }
-    Ok(arguments)
+    Ok((arguments, memory))
 }
 
 /// Leaves the stream in the slot of the call (`context.stream`), where the server or transport picks it up. Each item
@@ -137,6 +144,7 @@ fn stream_arguments<M: Streams<INDEX>, const INDEX: usize>(
 pub(super) fn send<M: Streams<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     items: RpcStream<M::Reply>,
+    memory: StreamMemory,
     context: CallContext,
 ) -> String {
     let id_of = M::position().map(|position| position.of);
@@ -144,7 +152,7 @@ pub(super) fn send<M: Streams<INDEX>, const INDEX: usize>(
         let id = id_of.and_then(|id_of| id_of(&item));
         Ok(StreamItem { id, json: Some(encode_reply(method, &item)?.into()) })
     };
-    put_into_slot(method, items, encode, context);
+    put_into_slot(method, items, encode, memory, context);
     String::new()
 }
 
@@ -153,12 +161,14 @@ fn put_into_slot<T: Send + 'static>(
     method: &'static MethodDescriptor,
     items: RpcStream<T>,
     encode: impl Fn(T) -> RpcResult<StreamItem> + Send + Unpin + 'static,
+    memory: StreamMemory,
     mut context: CallContext,
 ) {
     if let Some(slot) = context.stream.take() {
         // The deadline was for the call, which has ended.
         context.deadline = None;
-        slot.put(Box::pin(Encoded { method, items: Some(items), encode, context: Some(context) }));
+        let memory = KeptMemory { next_item: memory.sibling(), _arguments: memory };
+        slot.put(Box::pin(Encoded { method, items: Some(items), encode, memory, context: Some(context) }));
     }
 }
 
@@ -168,8 +178,27 @@ struct Encoded<T, E> {
     /// `None` after the end.
     items: Option<RpcStream<T>>,
     encode: E,
+    memory: KeptMemory,
     /// The context that the handler's stream sees while it is polled.
     context: Option<CallContext>,
+}
+
+/// The room for what the stream of a handler keeps.
+struct KeptMemory {
+    _arguments: StreamMemory,
+    next_item: StreamMemory,
+}
+
+impl KeptMemory {
+    /// Passes on an item of a stream that now has this `size_hint`. Fails if there is no room for its next item.
+    ///
+    /// A producer of [`generate`](crate::stream::generate) may have made that one already, and waits with it for as
+    /// long as the caller does not read. Its size is not known before it is encoded, so it counts like this one.
+    fn after_item(&mut self, item: StreamItem, size_hint: (usize, Option<usize>)) -> RpcResult<StreamItem> {
+        let bytes = if size_hint == HAS_NEXT_ITEM { item.json.as_ref().map_or(0, Bytes::len) } else { 0 };
+        self.next_item.resize(bytes).map_err(RpcError::maybe_executed)?;
+        Ok(item)
+    }
 }
 
 impl<T, E: Fn(T) -> RpcResult<StreamItem> + Unpin> Stream for Encoded<T, E> {
@@ -178,7 +207,7 @@ impl<T, E: Fn(T) -> RpcResult<StreamItem> + Unpin> Stream for Encoded<T, E> {
     /// Polls the handler's stream, with the `CallContext` of its call as the current one, and encodes the item. A panic
     /// of that stream becomes an error. The stream is dropped after its end or its first error.
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<RpcResult<StreamItem>>> {
-        let Self { method, items, encode, context: call_context } = &mut *self;
+        let Self { method, items, encode, memory, context: call_context } = &mut *self;
         let Some(stream) = items else { return Poll::Ready(None) };
         let polled = std::panic::catch_unwind(AssertUnwindSafe(|| {
             let next = async { Some(stream.next().await?.map_err(RpcError::for_caller_outside_handler)) };
@@ -193,7 +222,7 @@ impl<T, E: Fn(T) -> RpcResult<StreamItem> + Unpin> Stream for Encoded<T, E> {
             *items = None;
             return Poll::Ready(None);
         };
-        match item.and_then(&*encode) {
+        match item.and_then(&*encode).and_then(|item| memory.after_item(item, stream.size_hint())) {
             Ok(encoded) => Poll::Ready(Some(Ok(encoded))),
             Err(error) => {
                 // An error is the last item. `for_method` drops its statement about execution if the method only reads.

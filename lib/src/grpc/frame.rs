@@ -23,8 +23,11 @@ const UNITS: [(char, u64); 6] =
 /// The greatest number in a timeout: gRPC allows eight digits.
 const TIMEOUT_MAX: u128 = 99_999_999;
 
+/// The fastest level that adapts its codes to the message. Level 1 leaves JSON about a third larger.
+const LEVEL: u32 = 2;
+
 pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
-    let mut encoder = GzEncoder::new(Vec::with_capacity(bytes.len() / 4), Compression::fast());
+    let mut encoder = GzEncoder::new(Vec::with_capacity(bytes.len() / 4), Compression::new(LEVEL));
     encoder.write_all(bytes).and_then(|()| encoder.finish()).expect("writing to a Vec cannot fail")
 }
 

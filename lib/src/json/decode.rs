@@ -5,17 +5,22 @@
 //! costs nothing at run time. Only what is refused there is decoded a second time, with integers read by their value
 //! and with the path to the mistake.
 //!
+//! Each pass over a caller's arguments has a [`Meter`], which stops it before it takes too much memory.
+//!
 //! Users compile whatever is generic here once for each of their messages. So a type has only these two decoders, and
 //! all that surrounds them is not generic. `benches/build_time.py` measures that.
 
+mod elements;
 mod exact;
 mod ignored;
 mod integers;
+mod meter;
 mod round_trip;
 mod rules;
 mod slot;
 mod strict;
 pub(crate) mod unknown;
+mod widths;
 
 use std::borrow::Cow;
 
@@ -24,13 +29,17 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use traitwire_schema::{MethodDescriptor, Parameters, TooNew};
 
-use self::rules::rules;
+pub(crate) use self::meter::Charge;
+use self::meter::Meter;
+pub use self::meter::tree_bytes;
+use self::rules::{Rules, rules};
 use self::slot::Slot;
 use self::strict::{Fast, Seen, Strict};
 use self::unknown::Search;
 pub use self::unknown::UnknownFields;
 use crate::error::{Cause, RpcError, RpcResult};
 use crate::log::brief;
+use crate::memory::Reservation;
 
 /// The options of a service that refuse arguments which fit their type.
 #[derive(Clone, Copy)]
@@ -39,37 +48,72 @@ pub(crate) struct Checks {
     pub(crate) validates: bool,
 }
 
-/// Decodes the arguments of a method into `slot`. Returns whether they may have unknown fields, which only the fast
-/// path can rule out.
-pub(crate) fn arguments(method: &'static MethodDescriptor, json: &str, slot: &mut dyn Slot) -> RpcResult<bool> {
-    let json = message(method, json);
-    let seen = Seen::default();
-    match slot.fill_fast(&json, &seen) {
-        Ok(()) if !seen.buffered_list() => return Ok(seen.skipped()),
-        // A list that serde has buffered, as for an untagged enum, may stand in place of an object.
-        Ok(()) => exact::refuse_misplaced_lists(method, &json, slot)?,
-        Err(error) => exact::arguments(method, &json, &error, slot)?,
-    }
-    Ok(true)
+/// What decoding has found out about arguments that fit their type.
+pub(crate) struct Decoded {
+    /// Only the fast path can rule out unknown fields.
+    may_have_unknown: bool,
+    /// The charge for the value, if it is large.
+    reservation: Option<Reservation>,
 }
 
-/// Decodes the arguments of a caller into `slot`, and checks them. `parameter` is the name of the only one, if that is
-/// the whole message.
+/// Decodes the arguments of a method into `slot`. The outer error says that they take too much memory, so that nothing
+/// else may read them. The inner one says that they do not fit.
+pub(crate) fn arguments(
+    method: &'static MethodDescriptor,
+    json: &str,
+    charge: Charge,
+    slot: &mut dyn Slot,
+) -> RpcResult<RpcResult<Decoded>> {
+    let json = message(method, json);
+    let mut seen = Seen::new(Meter::new(method, &json, charge));
+    let mut filled = Ok(());
+    let mut may_have_unknown = true;
+    let fast = slot.fill_fast(&json, &seen);
+    seen.meter.check()?;
+    match fast {
+        Ok(()) => may_have_unknown = seen.skipped() || seen.buffered_list(),
+        Err(error) => {
+            seen = Seen::new(Meter::new(method, &json, charge));
+            filled = exact::arguments(method, &json, &error, &seen, slot);
+            seen.meter.check()?;
+        }
+    }
+    // A list that serde has buffered, as for an untagged enum, may stand in place of an object.
+    if filled.is_ok() && seen.buffered_list() {
+        filled = exact::refuse_misplaced_lists(method, &json, charge, slot)?;
+    }
+    Ok(filled.map(|()| Decoded { may_have_unknown, reservation: seen.meter.take_reservation() }))
+}
+
+/// Decodes the arguments of a caller into `slot`, and checks them. Returns the charge for their value, if it is large.
+pub(crate) fn checked(
+    method: &'static MethodDescriptor,
+    json: &str,
+    checks: Checks,
+    charge: Charge,
+    slot: &mut dyn Slot,
+) -> RpcResult<Option<Reservation>> {
+    let decoded = arguments(method, json, charge, slot)?;
+    // The checks also run if decoding has failed: "did you mean" says more than "missing field".
+    let may_have_unknown = decoded.as_ref().map_or(true, |decoded| decoded.may_have_unknown);
+    screen(method, json, checks, may_have_unknown, slot)?;
+    Ok(decoded?.reservation)
+}
+
+/// Like [`checked`], for a handler that keeps its arguments. `parameter` is the name of the only one, if that is the
+/// whole message.
 pub(crate) fn screened(
     method: &'static MethodDescriptor,
     json: &str,
     parameter: Option<&str>,
     checks: Checks,
     slot: &mut dyn Slot,
-) -> RpcResult<()> {
-    let mut read = |json| {
-        let decoded = arguments(method, json, slot);
-        // The checks also run if decoding has failed: "did you mean" says more than "missing field".
-        let may_have_unknown = !matches!(decoded, Ok(false));
-        screen(method, json, checks, may_have_unknown, slot)?;
-        decoded.map(drop)
+) -> RpcResult<Option<Reservation>> {
+    let mut read = |json| checked(method, json, checks, Charge::Lastingly, slot);
+    let error = match read(json) {
+        Ok(reservation) => return Ok(reservation),
+        Err(error) => error,
     };
-    let Err(error) = read(json) else { return Ok(()) };
     // Some callers write arguments in another form, such as `null` for `{}`.
     let Some(usual) = usual_form(method, parameter, json) else { return Err(error) };
     read(usual).map_err(|second| if blames_usual_form(method, parameter) { second } else { error })
@@ -172,7 +216,7 @@ fn refuse_unknown(
     policy: UnknownFields,
     slot: &mut dyn Slot,
 ) -> RpcResult<()> {
-    let seen = Seen::default();
+    let seen = Seen::new(Meter::new(method, json, Charge::Briefly));
     // The arguments are decoded only for a side effect: the decoder records a refusal in `seen.search`.
     seen.search.replace(Search { policy, method: Some(method), ..Search::default() });
     // A single parameter may have been sent without the object around it.
@@ -181,7 +225,7 @@ fn refuse_unknown(
     {
         // Any other mistake stops the decoder in the middle of an object. The fields after it only seem to be left out,
         // so the search may have mistaken an unknown field for a typo of one of them.
-        return Ok(());
+        return seen.meter.check();
     }
     match seen.search.take().refusal {
         Some(refusal) => Err(misfit(method, &refusal)),
@@ -192,7 +236,7 @@ fn refuse_unknown(
 /// Refuses arguments that break a rule of their schema.
 fn validate(method: &'static MethodDescriptor, json: &str) -> RpcResult<()> {
     let rules = rules(method);
-    let arguments = rules.parse(&message(method, json)).map_err(|why| misfit(method, &why))?;
+    let arguments = tree(method, &rules, json)?;
     match rules.schema.violation(&arguments) {
         Some(violation) => Err(misfit(method, &violation)),
         None => Ok(()),
@@ -202,7 +246,7 @@ fn validate(method: &'static MethodDescriptor, json: &str) -> RpcResult<()> {
 /// Refuses arguments with a variant that needs a version of their replicated service above `version`.
 pub fn check_version(method: &'static MethodDescriptor, json: &str, version: u32) -> RpcResult<()> {
     let rules = rules(method);
-    let arguments = rules.parse(&message(method, json)).map_err(|why| misfit(method, &why))?;
+    let arguments = tree(method, &rules, json)?;
     let Some(TooNew { path, since, .. }) = rules.schema.too_new(&arguments, version) else { return Ok(()) };
     let place = if path.is_empty() { "the argument".to_owned() } else { format!("`{}`", brief(path)) };
     let message = format!(
@@ -221,8 +265,14 @@ pub fn variants(method: &'static MethodDescriptor) -> Vec<String> {
 /// Names those that valid arguments have.
 pub fn variants_in(method: &'static MethodDescriptor, json: &str) -> RpcResult<Vec<String>> {
     let rules = rules(method);
-    let arguments = rules.parse(&message(method, json)).map_err(|why| misfit(method, &why))?;
+    let arguments = tree(method, &rules, json)?;
     Ok(rules.schema.variants_in(&arguments).into_iter().collect())
+}
+
+/// Arguments as a tree, whose fields have the names of their schema. Fails if the tree would take too much memory.
+fn tree(method: &'static MethodDescriptor, rules: &Rules, json: &str) -> RpcResult<Value> {
+    meter::check_trees(method, Charge::Briefly, || tree_bytes(json))?;
+    rules.parse(&message(method, json)).map_err(|why| misfit(method, &why))
 }
 
 /// The error for arguments that are wrong as a whole, or whose mistake `why` locates itself.
@@ -247,11 +297,15 @@ pub(crate) fn logged<'a>(method: &MethodDescriptor, json: &'a str) -> Cow<'a, st
 
 /// Decodes arguments that may borrow from their text, and also returns whether they may have unknown fields.
 ///
-/// `None` if they are invalid, or need the slower checks of `arguments`: for an integer such as `1.0`, or for a list
-/// that serde has buffered, as it does for an untagged enum.
+/// `None` if they are invalid or too large, or need the slower checks of `arguments`: for an integer such as `1.0`, or
+/// for a list that serde has buffered, as it does for an untagged enum.
 #[inline]
-pub(crate) fn in_place<'de, A: Deserialize<'de>>(json: &'de str) -> Option<(A, bool)> {
-    let seen = Seen::default();
+pub(crate) fn in_place<'de, A: Deserialize<'de>>(
+    method: &'static MethodDescriptor,
+    json: &'de str,
+    charge: Charge,
+) -> Option<(A, bool)> {
+    let seen = Seen::new(Meter::new(method, json, charge));
     let arguments = fast(json, &seen).ok()?;
     if seen.buffered_list() {
         // The list may stand in place of an object. Finding that out needs a type that can be encoded again.

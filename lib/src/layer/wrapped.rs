@@ -98,13 +98,14 @@ impl WrappedLayers {
     /// Gives a call the deadline and the extensions of the current one, and the headers that the caller has sent.
     fn wrap(&self, mut call: Call) -> Call {
         // The wrapped call has no response of its own, so it also uses the reply headers of the current one.
-        let CallContext { deadline, extensions, reply_headers, shares_headers, .. } =
+        let CallContext { deadline, extensions, reply_headers, shares_headers, memory, .. } =
             CallContext::current().unwrap_or_default();
         call.deadline = deadline;
         call.extensions = extensions;
         call.reply_headers = reply_headers;
         call.headers = Arc::clone(&self.headers);
         call.shares_headers = shares_headers;
+        call.memory = memory;
         call
     }
 }

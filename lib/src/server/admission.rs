@@ -3,7 +3,7 @@
 pub(super) mod access;
 pub(super) mod address;
 pub(super) mod bodies;
-pub(super) mod budget;
 pub(super) mod content;
 pub(super) mod limits;
+mod memory;
 pub(super) mod source;

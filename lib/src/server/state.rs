@@ -5,13 +5,16 @@ mod callers;
 mod calls;
 #[cfg(feature = "grpc")]
 mod grpc;
+mod memory;
 mod mount;
 pub(super) mod positional;
 mod replies;
+pub(super) mod stream_pace;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use axum::body::Body;
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Response};
@@ -25,12 +28,13 @@ use self::callers::{Callers, Quota};
 #[cfg(feature = "grpc")]
 pub(super) use self::calls::LARGE_ARGUMENTS_BYTES;
 pub(super) use self::calls::ServerCall;
+use self::calls::decoding_threads;
 pub(super) use self::mount::Mount;
 use self::positional::PositionalArguments;
 pub(super) use self::replies::reply_too_large;
+use self::stream_pace::StreamPace;
 use super::admission::access::Access;
 use super::admission::bodies::Bodies;
-use super::admission::budget::Budget;
 use super::admission::limits::Limits;
 use super::pages::documents::{DocumentInfo, Documents};
 use super::pages::health::HealthChecks;
@@ -41,9 +45,14 @@ use crate::dispatch::Server;
 use crate::error::{RpcError, RpcResult};
 use crate::handler::Handler;
 use crate::layer::Layer;
+use crate::log::LogThrottle;
+use crate::memory::Memory;
 
 /// The largest number of permits that a semaphore can have on any platform. Tokio keeps three bits for itself.
 const PERMITS_MAX: usize = u32::MAX as usize >> 3;
+
+/// How often a server without room looks for a connection to close. That takes time for each connection.
+const SEARCH_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The state of a server. It is cheap to clone.
 #[derive(Clone)]
@@ -74,12 +83,13 @@ struct Shared {
     client_streams: Arc<Semaphore>,
     #[cfg(feature = "grpc")]
     grpc: grpc::Shared,
+    memory: Arc<Memory>,
+    peer_memory: Arc<Memory>,
     bodies: Bodies,
     peer_bodies: Bodies,
-    /// Large messages on WebSockets that are still arriving.
-    unfinished_messages: Arc<Budget>,
-    unfinished_peer_messages: Arc<Budget>,
-    unread_replies: Arc<Budget>,
+    stream_pace: Arc<StreamPace>,
+    /// Allows the streams that wait for room one search for a stalled connection in each [`SEARCH_INTERVAL`].
+    stall_searches: LogThrottle,
     callers: Callers,
     busy: Arc<BusyCalls>,
     /// One permit for each long batch that is at work.
@@ -155,9 +165,7 @@ impl ServerState {
         let handler = Handler::new(server, layers);
         let health = Arc::new(parts.health);
         let services = handler.services();
-        // A quarter of the room for bodies, but enough for two of the largest: by default 16 MiB for clients.
-        let unfinished_budget =
-            |total_bytes: usize| Budget::new((total_bytes / 4).max(limits.body_bytes.saturating_mul(2)));
+        let memory = Memory::for_clients(&limits);
         Self {
             only_monitoring: false,
             mount: Mount::Whole,
@@ -174,16 +182,17 @@ impl ServerState {
                 calls: Arc::new(Semaphore::new(limits.concurrent_calls)),
                 peer_calls: Arc::new(Semaphore::new(limits.concurrent_peer_calls)),
                 streams: Arc::new(Semaphore::new(limits.streams.min(PERMITS_MAX))),
-                bodies: Bodies::new(limits.total_body_bytes, limits.body_bytes),
-                unfinished_messages: unfinished_budget(limits.total_body_bytes),
-                unfinished_peer_messages: unfinished_budget(limits.total_peer_body_bytes),
-                peer_bodies: Bodies::new(limits.total_peer_body_bytes, limits.body_bytes),
-                unread_replies: Budget::new(limits.unread_reply_bytes),
+                peer_memory: Arc::new(Memory::for_peers(&limits, &memory)),
+                memory: Arc::new(memory),
+                bodies: Bodies::default(),
+                peer_bodies: Bodies::default(),
+                stream_pace: Arc::default(),
+                stall_searches: LogThrottle::new(SEARCH_INTERVAL),
                 callers: Callers::default(),
                 busy: Arc::default(),
                 long_batches: Arc::new(Semaphore::new(spare_cores())),
-                decoding_threads: Arc::new(Semaphore::new(spare_cores())),
-                peer_decoding_threads: Arc::new(Semaphore::new(spare_cores())),
+                decoding_threads: Arc::new(Semaphore::new(decoding_threads(&limits, spare_cores()))),
+                peer_decoding_threads: Arc::new(Semaphore::new(decoding_threads(&limits, spare_cores()))),
                 requests: AtomicU64::new(0),
                 since: Instant::now(),
                 large_reply_ms: AtomicU64::new(0),
@@ -291,11 +300,11 @@ impl ServerState {
 
     /// The response to `GET /metrics` with these headers; `None` if the server has no metrics.
     pub(super) fn metrics(&self, headers: &HeaderMap) -> Option<Response<Body>> {
-        let Shared { metrics, connections, unread_replies, .. } = &*self.shared;
+        let Shared { metrics, connections, memory, .. } = &*self.shared;
         let load = Load {
             connections: connections.len(),
             streams: self.open_streams(),
-            unread_reply_bytes: unread_replies.used(),
+            unread_reply_bytes: memory.replies.used(),
         };
         metrics.as_ref().map(|metrics| metrics.response(headers, &load))
     }
@@ -325,14 +334,8 @@ impl ServerState {
         self.may_be_peer && self.shared.peer_prefixes.iter().any(|prefix| name.starts_with(prefix))
     }
 
-    /// The bodies of requests, which those of peers do not share with others.
-    pub(super) fn bodies(&self, is_peer: bool) -> &Bodies {
-        if is_peer { &self.shared.peer_bodies } else { &self.shared.bodies }
-    }
-
-    /// The bodies of requests that are not those of peers.
-    pub(super) fn client_bodies(&self) -> &Bodies {
-        &self.shared.bodies
+    pub(super) fn stream_pace(&self) -> &Arc<StreamPace> {
+        &self.shared.stream_pace
     }
 
     /// Waits until a batch that has done much work may do more. The permit must not be held while the batch waits for

@@ -1,6 +1,7 @@
 //! Streams from ordinary `async` code.
 
 use std::fmt;
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -10,6 +11,9 @@ use tokio::sync::mpsc;
 
 use super::RpcStream;
 use crate::error::{RpcError, RpcResult};
+
+/// The `size_hint` of a generated stream whose producer has made the next item, and waits to send it.
+pub(crate) const HAS_NEXT_ITEM: (usize, Option<usize>) = (1, None);
 
 /// Makes a stream of what `produce` sends. The stream ends when `produce` has returned and every clone of the sender is
 /// gone; an error of `produce` is its last item.
@@ -38,6 +42,25 @@ impl<T> ItemSender<T> {
     /// dropped with the stream.
     pub async fn send(&self, item: T) -> RpcResult<()> {
         self.0.send(item).await.map_err(|_| RpcError::unavailable("the caller no longer wants the stream"))
+    }
+
+    /// Sends an item, and waits until the caller wants the next one. So the producer makes no item ahead, which for
+    /// large items saves memory while a caller is slow. If this is cancelled, the item may have been sent.
+    ///
+    /// # Errors
+    /// As for [`send`](Self::send).
+    pub async fn hand_over(&self, item: T) -> RpcResult<()> {
+        self.send(item).await?;
+        // The stream yields the item when its producer pauses, and polls the producer again only for the next one.
+        let mut has_paused = false;
+        poll_fn(|context| {
+            if std::mem::replace(&mut has_paused, true) {
+                return Poll::Ready(Ok(()));
+            }
+            context.waker().wake_by_ref();
+            Poll::Pending
+        })
+        .await
     }
 }
 
@@ -91,10 +114,18 @@ impl<T> Stream for Generated<T> {
             }
         }
     }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        // The room that an item leaves goes to a waiting sender at once.
+        if self.items.capacity() == 0 { HAS_NEXT_ITEM } else { (0, None) }
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use futures_util::{FutureExt, StreamExt};
 
     use super::*;
@@ -114,6 +145,24 @@ mod tests {
         assert_eq!(items.len(), 101);
         assert!(items[..100].iter().enumerate().all(|(at, item)| *item == Ok(at as u32)));
         assert_eq!(items[100], Err(RpcError::internal("done")));
+    }
+
+    #[tokio::test]
+    async fn a_producer_is_ahead_only_if_the_stream_says_so() {
+        for (hands_over, expected_made, expected_hint) in [(false, 4, HAS_NEXT_ITEM), (true, 3, (0, None))] {
+            let made = Arc::new(AtomicUsize::new(0));
+            let counter = Arc::clone(&made);
+            let mut stream = generate(async move |items| {
+                loop {
+                    let item = counter.fetch_add(1, Ordering::Relaxed);
+                    if hands_over { items.hand_over(item).await? } else { items.send(item).await? }
+                }
+            });
+            for expected in 0..3 {
+                assert_eq!(stream.next().await, Some(Ok(expected)));
+            }
+            assert_eq!((made.load(Ordering::Relaxed), stream.size_hint()), (expected_made, expected_hint));
+        }
     }
 
     #[tokio::test]

@@ -17,7 +17,7 @@ pub(crate) async fn send_chunks(
     chunks: ItemSender<BackupChunk>,
 ) -> RpcResult<()> {
     let failed = |error: io::Error| RpcError::internal(error.to_string());
-    let send = |head, data: Vec<u8>| chunks.send(BackupChunk { head, data: SnapshotBytes(data.into()) });
+    let send = |head, data: Vec<u8>| chunks.hand_over(BackupChunk { head, data: SnapshotBytes(data.into()) });
     let backup = head.backup;
     let mut writer = Writer::new(Vec::new(), &head.header).map_err(failed)?;
     send(Some(head), Vec::new()).await?;

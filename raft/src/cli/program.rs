@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use traitwire::http::HeaderValue;
-use traitwire::{HttpServer, Layer, RpcResult, Server, Services};
+use traitwire::{HttpServer, Layer, Limits, RpcResult, Server, Services};
 use traitwire_schema::doc_comment::first_paragraph;
 
 use super::application::{Application, Service};
@@ -133,6 +133,12 @@ impl<R: Replicated> Program<R> {
     /// Changes the configuration of a node, after the options have made it.
     pub fn configure(mut self, configure: impl FnOnce(NodeConfig) -> NodeConfig + 'static) -> Self {
         self.parts.additions.configure.push(Box::new(configure));
+        self
+    }
+
+    /// Changes the limits of the node's server, after its memory has sized them.
+    pub fn limits(mut self, change: impl FnOnce(Limits) -> Limits + 'static) -> Self {
+        self.parts.additions.add_to_server.push(Box::new(|server| server.change_limits(change)));
         self
     }
 

@@ -110,7 +110,8 @@ impl LogStream {
             let applied = rsm.applied_index();
             let history_from = rsm.history_from();
             let calendar = rsm.saved_calendar();
-            chunks.send(LogChunk { cluster_id, after, last, data, more, applied, history_from, calendar }).await?;
+            let chunk = LogChunk { cluster_id, after, last, data, more, applied, history_from, calendar };
+            chunks.hand_over(chunk).await?;
             if !more {
                 self.reader.move_to(last);
                 return Ok(());

@@ -7,7 +7,9 @@
 
 use std::sync::Arc;
 
-use traitwire::codegen::{answer_with_items, last_position, text};
+use serde::Deserialize;
+use serde_json::Number;
+use traitwire::codegen::{StreamMemory, answer_with_items, last_position, text};
 use traitwire::stream::ItemSender;
 use traitwire::{Bytes, Code, MethodDescriptor, RpcError, RpcResult};
 
@@ -55,11 +57,12 @@ pub(super) async fn follow(
     arguments: &[u8],
 ) -> RpcResult<Bytes> {
     let last_event_id = last_position(method)?;
+    let memory = StreamMemory::for_arguments(arguments.len(), 0)?;
     // A live query has a query of the same name without `.live`. Any other stream is one of events.
     let live_query = method.name.strip_suffix(".live").and_then(methods.method);
     let items = match live_query {
         Some(query) => {
-            let subscription = state.live().subscribe(state.clone(), query.name, text(arguments)?)?;
+            let subscription = state.live().subscribe(state.clone(), query.name, text(arguments)?);
             // Another node may have shown this caller a later state.
             unless_outdated(&*state, state.catch_up()).await?;
             WatchPermit::generate(async move |items| unless_outdated(&*state, subscription.send_answers(items)).await)
@@ -78,7 +81,7 @@ pub(super) async fn follow(
             })
         }
     };
-    answer_with_items(method, items)
+    answer_with_items(method, items, memory)
 }
 
 /// Runs `work`, but fails as soon as the state may be stale.
@@ -97,11 +100,17 @@ fn requested_revision(arguments: &[u8], last_event_id: Option<String>) -> RpcRes
         let revision = id.parse().map_err(|_| RpcError::invalid_argument("`Last-Event-ID` is not a revision"))?;
         return Ok(Some(revision));
     }
-    let arguments: serde_json::Value = serde_json::from_slice(arguments).unwrap_or_default();
+    #[derive(Deserialize)]
+    struct Arguments {
+        after: Option<Number>,
+    }
     // The arguments are `{"after":7}`, or the bare value `7`.
-    let after = arguments.get("after").unwrap_or(&arguments);
+    let after = match serde_json::from_slice(arguments) {
+        Ok(Arguments { after }) => after,
+        Err(_) => serde_json::from_slice(arguments).ok(),
+    };
     // The arguments fit their type, which accepts `7.0` too.
-    Ok(after.as_u64().or_else(|| after.as_f64().map(|number| number as u64)))
+    Ok(after.and_then(|after| after.as_u64().or_else(|| after.as_f64().map(|number| number as u64))))
 }
 
 /// The revision after which a stream of events begins: `after`, or else the latest one.
@@ -139,7 +148,7 @@ async fn send_events(effects: &Effects, stream: &str, mut after: u64, items: Ite
             let _ = emitted.changed().await;
         }
         for (revision, item) in page {
-            items.send((Some(revision), item)).await?;
+            items.hand_over((Some(revision), item)).await?;
             after = revision;
         }
     }

@@ -3,7 +3,8 @@
 //! Invariant: a question runs under its own lock, and its answer is delivered before that is released. So no subscriber
 //! sees an earlier state after a later one.
 //!
-//! A subscriber holds only the latest answer, so a slow one costs no memory. The task runs only while there are any.
+//! Only the latest answer is kept, once for all subscribers that share it, and it is charged to the server's budget for
+//! streams. So a slow subscriber costs no memory. The task runs only while there are any.
 
 mod pace;
 mod question;
@@ -17,13 +18,11 @@ use tokio::time::{Instant, sleep, timeout_at};
 use traitwire::stream::ItemSender;
 use traitwire::sync::Mutex;
 use traitwire::{Bytes, RpcError, RpcResult};
+use xxhash_rust::xxh3::xxh3_128;
 
 use self::pace::Pace;
 use self::question::{Answers, Question, QuestionKey, Run};
 pub(super) use self::question::{CallerName, QueryAnswer, QuerySource};
-
-/// How many different live queries a node serves. Subscribers with equal arguments count once.
-pub const LIVE_QUERIES_MAX: usize = 10_000;
 
 /// The pause after the live queries have run. The changes within it lead to a single answer.
 const LIVE_PAUSE: Duration = Duration::from_millis(10);
@@ -55,20 +54,16 @@ pub(super) struct Subscription {
 }
 
 impl LiveQueries {
-    /// Adds the current caller as a subscriber, unless its question would be one more than [`LIVE_QUERIES_MAX`].
+    /// Adds the current caller as a subscriber. The server's limit on streams bounds their number.
     pub(super) fn subscribe(
         &self,
         source: Arc<dyn QuerySource>,
         method: &'static str,
         arguments: &str,
-    ) -> RpcResult<Subscription> {
+    ) -> Subscription {
         let key = QuestionKey { method, arguments: arguments.into() };
         let caller = source.current_caller();
         let mut registry = self.0.registry.lock();
-        if registry.questions.len() >= LIVE_QUERIES_MAX && !registry.questions.contains_key(&key) {
-            let message = format!("this node has {LIVE_QUERIES_MAX} different live queries, which is the limit");
-            return Err(RpcError::resource_exhausted(message).not_executed());
-        }
         let question = registry.questions.entry(key.clone()).or_insert_with(|| Arc::new(Question::new(key))).clone();
         let answers = question.join(&caller);
         let had_task = std::mem::replace(&mut registry.has_task, true);
@@ -76,7 +71,7 @@ impl LiveQueries {
         if !had_task {
             tokio::spawn(Refresher { queries: self.clone(), source: source.clone(), has_ended: false }.run());
         }
-        Ok(Subscription { queries: self.clone(), source, question, caller, answers })
+        Subscription { queries: self.clone(), source, question, caller, answers }
     }
 }
 
@@ -88,14 +83,15 @@ impl Subscription {
             sleep(LIVE_PAUSE).await;
         }
         self.queries.0.news.notify_one();
+        // A hash, because the last answer itself would stay in memory for as long as the subscriber does not read.
         let mut last_sent = None;
         loop {
             let answer = self.answers.borrow_and_update().clone();
-            if let Some(json) = answer.transpose()?
-                && last_sent.as_ref() != Some(&json)
-            {
-                last_sent = Some(json.clone());
-                items.send((None, json)).await?;
+            if let Some(json) = answer.transpose()? {
+                let hash = xxh3_128(&json);
+                if last_sent.replace(hash) != Some(hash) {
+                    items.hand_over((None, json)).await?;
+                }
             }
             // This cannot fail, because the question holds the sender until its subscribers have left.
             let _ = self.answers.changed().await;

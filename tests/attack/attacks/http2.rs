@@ -126,7 +126,7 @@ pub(super) async fn held_streams(targets: Arc<Targets>) {
 
 pub(super) async fn gzip_bombs(targets: Arc<Targets>) {
     let gzip = |first: &[u8], repeated: &[u8], megabytes: usize| {
-        let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
         encoder.write_all(&[first, &repeated.repeat((megabytes << 20) / repeated.len())].concat()).unwrap();
         encoder.finish().unwrap()
     };

@@ -16,6 +16,7 @@ mod http_test;
 mod limits_test;
 mod mcp_test;
 mod meaning_test;
+mod memory_test;
 mod messages_test;
 mod persister_test;
 mod schema_fit_test;

@@ -14,6 +14,13 @@ use traitwire_schema::grpc::{Element, Field, Form, Label, Type};
 
 use super::{DEPTH_MAX, Mistake, Role, accepts, wire_type};
 
+/// A field of two bytes takes an entry of twelve. So a message may have only one field for this many bytes that its
+/// JSON may have, which is about what the shortest elements of a list take there.
+const JSON_BYTES_PER_ENTRY: usize = 4;
+
+/// This many fields are allowed however small the JSON must be.
+const ENTRIES_MIN: usize = 4_096;
+
 /// One occurrence of a field.
 #[derive(Clone, Copy)]
 struct Entry {
@@ -113,6 +120,9 @@ impl<'a> Reader<'a> {
                     rest = after.ok_or_else(|| Mistake::damaged(format_args!("field {number} is cut off")))?;
                 } else {
                     skip_field(wire_type, number, &mut rest, DecodeContext::default()).map_err(malformed)?;
+                }
+                if self.entries.len() >= ENTRIES_MIN.max(self.max_bytes / JSON_BYTES_PER_ENTRY) {
+                    return Err(Mistake::TooLarge);
                 }
                 match find(number, wire_type).and_then(|field| u16::try_from(field).ok()) {
                     Some(field) => self.entries.push(Entry { field, wire_type, start, end: offset_of(rest) }),

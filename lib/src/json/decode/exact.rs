@@ -3,6 +3,7 @@
 use serde::de::{DeserializeOwned, IgnoredAny};
 use traitwire_schema::MethodDescriptor;
 
+use super::meter::{Charge, check_trees, tree_bytes};
 use super::slot::{Mismatch, Slot, fill};
 use super::strict::Seen;
 use super::{integers, misfit, round_trip};
@@ -42,12 +43,10 @@ pub(super) fn arguments(
     method: &MethodDescriptor,
     json: &str,
     error: &serde_json::Error,
+    seen: &Seen,
     slot: &mut dyn Slot,
 ) -> RpcResult<()> {
-    let seen = Seen::default();
-    try_forms(json, &mut |form| slot.fill_exactly(form, &seen))
-        .map_err(|refusal| refusal.of_arguments(method, error))?;
-    if seen.buffered_list() { refuse_misplaced_lists(method, json, slot) } else { Ok(()) }
+    try_forms(json, &mut |form| slot.fill_exactly(form, seen)).map_err(|refusal| refusal.of_arguments(method, error))
 }
 
 /// Decodes a reply that the first attempt has refused with `error`.
@@ -78,13 +77,23 @@ impl Refusal {
     }
 }
 
-/// Refuses arguments in which serde accepted a list in place of an object where [`Strict`] could not see it.
+/// Refuses arguments in which serde accepted a list in place of an object where [`Strict`] could not see it. The outer
+/// error says that the search would take too much memory.
 #[cold]
-pub(super) fn refuse_misplaced_lists(method: &MethodDescriptor, json: &str, slot: &dyn Slot) -> RpcResult<()> {
-    match slot.value().and_then(|arguments| round_trip::misplaced_list(json, arguments)) {
+pub(super) fn refuse_misplaced_lists(
+    method: &MethodDescriptor,
+    json: &str,
+    charge: Charge,
+    slot: &dyn Slot,
+) -> RpcResult<RpcResult<()>> {
+    let Some(arguments) = slot.value() else { return Ok(Ok(())) };
+    // The search compares two trees: that of the text, and that of the decoded value with all its defaults.
+    let understood_bytes = || serde_json::to_string(arguments).map_or(0, |understood| tree_bytes(&understood));
+    check_trees(method, charge, || tree_bytes(json).saturating_add(understood_bytes()))?;
+    Ok(match round_trip::misplaced_list(json, arguments) {
         Some(path) => Err(misfit_at(method, &path, "invalid type: a list where an object belongs")),
         None => Ok(()),
-    }
+    })
 }
 
 fn misfit_at(method: &MethodDescriptor, path: &str, why: &str) -> RpcError {

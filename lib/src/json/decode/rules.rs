@@ -6,10 +6,12 @@ use std::sync::{Arc, LazyLock};
 use serde_json::Value;
 use traitwire_schema::{ArgumentRules, MessageDecoder, MethodDescriptor};
 
+use super::widths::Widths;
 use crate::sync::RwLock;
 
 pub(super) struct Rules {
     pub(super) schema: ArgumentRules,
+    pub(super) widths: Widths,
     decoder: MessageDecoder,
 }
 
@@ -20,7 +22,8 @@ pub(super) fn rules(method: &'static MethodDescriptor) -> Arc<Rules> {
     if let Some(rules) = ALL.read().get(&address) {
         return Arc::clone(rules);
     }
-    let rules = Arc::new(Rules { schema: ArgumentRules::new(method), decoder: method.arguments_decoder });
+    let widths = Widths::of_arguments(method);
+    let rules = Arc::new(Rules { schema: ArgumentRules::new(method), widths, decoder: method.arguments_decoder });
     ALL.write().insert(address, Arc::clone(&rules));
     rules
 }

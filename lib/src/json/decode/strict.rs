@@ -1,8 +1,10 @@
 //! A wrapper around serde_json's deserializer that refuses what no schema allows: a list in place of an object, and an
 //! object in place of the name of a unit variant.
 //!
+//! It also charges what the message takes in memory to a [`Meter`].
+//!
 //! Serde hands control back and forth between deserializers, visitors and accessors, so each of them is wrapped in
-//! turn. All methods are inlined and leave no trace in optimized code.
+//! turn. All methods are inlined, so that only the charges remain in optimized code.
 
 use std::any::type_name;
 use std::cell::{Cell, RefCell};
@@ -16,8 +18,13 @@ use serde::de::{
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use super::elements::Elements;
 use super::integers;
+use super::meter::{Buffered, Meter};
 use super::unknown::{Screened, Search};
+
+/// What a later pass notes of a value that serde skips, with the spare room of its list.
+const SKIPPED_VALUE_BYTES: usize = 2 * size_of::<Range<usize>>();
 
 /// Which pass over a message this is. It is a type, so that the fast pass has no code of the other.
 pub(super) trait Pass {
@@ -44,6 +51,7 @@ impl Pass for Exact {
 pub(crate) struct Seen {
     buffered_list: Cell<bool>,
     skipped: Cell<bool>,
+    pub(super) meter: Meter,
     /// An exact pass looks for unknown fields unless the policy in here ignores them.
     pub(super) search: RefCell<Search>,
     /// The addresses of the values that serde has skipped, in order. An exact pass records them if this is `Some`.
@@ -51,6 +59,11 @@ pub(crate) struct Seen {
 }
 
 impl Seen {
+    #[inline]
+    pub(super) fn new(meter: Meter) -> Self {
+        Self { meter, ..Self::default() }
+    }
+
     /// Whether serde has skipped a value, as it does that of an unknown field.
     pub(super) fn skipped(&self) -> bool {
         self.skipped.get()
@@ -109,8 +122,7 @@ impl<'de, D: Deserializer<'de>, P: Pass> Deserializer<'de> for Strict<'_, D, P> 
 
     forward! {
         deserialize_bool deserialize_f32 deserialize_f64 deserialize_char deserialize_str deserialize_string
-        deserialize_bytes deserialize_byte_buf deserialize_option deserialize_unit deserialize_seq deserialize_map
-        deserialize_identifier
+        deserialize_bytes deserialize_byte_buf deserialize_option deserialize_unit deserialize_identifier
     }
 
     forward_integers! {
@@ -119,10 +131,25 @@ impl<'de, D: Deserializer<'de>, P: Pass> Deserializer<'de> for Strict<'_, D, P> 
     }
 
     #[inline]
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+        let visitor = Collecting(self.wrap(visitor));
+        self.inner.deserialize_seq(visitor)
+    }
+
+    /// Serde also reads a struct with a flattened field as a map.
+    #[inline]
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+        self.seen.meter.add(size_of::<V::Value>())?;
+        let visitor = Collecting(self.wrap(visitor));
+        self.inner.deserialize_map(visitor)
+    }
+
+    #[inline]
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
         // A type that asks for any value may buffer a list, and later read a struct from it. Finding that out takes a
         // second pass over the message. A `serde_json::Value` accepts anything, so it is spared that pass.
         if type_name::<V::Value>() == type_name::<Value>() {
+            let visitor = Collecting(self.wrap(visitor));
             return self.inner.deserialize_any(visitor);
         }
         // This notes in `seen` if the value is a list.
@@ -132,6 +159,7 @@ impl<'de, D: Deserializer<'de>, P: Pass> Deserializer<'de> for Strict<'_, D, P> 
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
         self.seen.skipped.set(true);
+        self.seen.meter.add(SKIPPED_VALUE_BYTES)?;
         if P::IS_EXACT
             && let Some(values) = &mut *self.seen.skipped_values.borrow_mut()
         {
@@ -181,12 +209,15 @@ impl<'de, D: Deserializer<'de>, P: Pass> Deserializer<'de> for Strict<'_, D, P> 
         known: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, D::Error> {
+        // A list is charged only for a pointer to a struct in a `Box`.
+        self.seen.meter.add(size_of::<V::Value>())?;
         if P::IS_EXACT {
             // `Screened` compares the keys of the object with `known`, and records in `search` why it is refused.
-            let search = &self.seen.search;
-            self.deserialize_map(Screened { visitor, known, search })
+            let visitor = self.wrap(Screened { visitor, known, search: &self.seen.search });
+            self.inner.deserialize_map(visitor)
         } else {
-            self.deserialize_map(visitor)
+            let visitor = self.wrap(visitor);
+            self.inner.deserialize_map(visitor)
         }
     }
 
@@ -197,6 +228,8 @@ impl<'de, D: Deserializer<'de>, P: Pass> Deserializer<'de> for Strict<'_, D, P> 
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, D::Error> {
+        // A list is charged only for a pointer to an enum in a `Box`.
+        self.seen.meter.add(size_of::<V::Value>())?;
         let visitor = self.wrap(visitor);
         self.inner.deserialize_enum(name, variants, visitor)
     }
@@ -267,10 +300,10 @@ impl<'de, V: Visitor<'de>, P: Pass> Visitor<'de> for Strict<'_, V, P> {
     }
 }
 
-/// A visitor that accepts any value and buffers it, as that of an untagged enum does to decide later what the value is.
-struct Buffering<'s, V, P>(Strict<'s, V, P>);
+/// The visitor of a list, a map or a `serde_json::Value`, whose elements are charged.
+struct Collecting<'s, V, P>(Strict<'s, V, P>);
 
-impl<'de, V: Visitor<'de>, P: Pass> Visitor<'de> for Buffering<'_, V, P> {
+impl<'de, V: Visitor<'de>, P: Pass> Visitor<'de> for Collecting<'_, V, P> {
     type Value = V::Value;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -288,13 +321,70 @@ impl<'de, V: Visitor<'de>, P: Pass> Visitor<'de> for Buffering<'_, V, P> {
 
     #[inline]
     fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<V::Value, A::Error> {
-        self.0.seen.buffered_list.set(true);
-        self.0.visit_seq(list)
+        let list = Elements::of::<V::Value>(self.0.wrap(list), &self.0.seen.meter);
+        self.0.inner.visit_seq(list)
     }
 
     #[inline]
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<V::Value, A::Error> {
-        self.0.visit_map(map)
+        let map = Elements::of::<V::Value>(self.0.wrap(map), &self.0.seen.meter);
+        self.0.inner.visit_map(map)
+    }
+}
+
+/// A visitor that accepts any value and buffers it, as that of an untagged enum does to decide later what the value is.
+struct Buffering<'s, V, P>(Strict<'s, V, P>);
+
+/// Charges scalars that take no memory of their own, and passes them on.
+macro_rules! visit_buffered {
+    ($($method:ident($ty:ty))*) => {
+        $(#[inline]
+        fn $method<E: Error>(self, value: $ty) -> Result<V::Value, E> {
+            self.0.seen.meter.add_buffered(Buffered::Scalar { text_bytes: 0 })?;
+            self.0.$method(value)
+        })*
+    };
+}
+
+impl<'de, V: Visitor<'de>, P: Pass> Visitor<'de> for Buffering<'_, V, P> {
+    type Value = V::Value;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.expecting(formatter)
+    }
+
+    visit_buffered! {
+        visit_bool(bool) visit_i64(i64) visit_u64(u64) visit_f64(f64) visit_borrowed_str(&'de str)
+    }
+
+    /// A string with escapes cannot be borrowed from the message.
+    #[inline]
+    fn visit_str<E: Error>(self, text: &str) -> Result<V::Value, E> {
+        self.0.seen.meter.add_buffered(Buffered::Scalar { text_bytes: text.len() })?;
+        self.0.visit_str(text)
+    }
+
+    #[inline]
+    fn visit_unit<E: Error>(self) -> Result<V::Value, E> {
+        self.0.seen.meter.add_buffered(Buffered::Scalar { text_bytes: 0 })?;
+        self.0.visit_unit()
+    }
+
+    #[inline]
+    fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<V::Value, A::Error> {
+        let Seen { buffered_list, meter, .. } = self.0.seen;
+        buffered_list.set(true);
+        meter.add_buffered(Buffered::ListOrObject)?;
+        let list = Elements::of_buffer(self.0.wrap(list), meter);
+        meter.within_buffer(|| self.0.inner.visit_seq(list))
+    }
+
+    #[inline]
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<V::Value, A::Error> {
+        let meter = &self.0.seen.meter;
+        meter.add_buffered(Buffered::ListOrObject)?;
+        let map = Elements::of_buffer(self.0.wrap(map), meter);
+        meter.within_buffer(|| self.0.inner.visit_map(map))
     }
 }
 

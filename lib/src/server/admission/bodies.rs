@@ -8,8 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::budget::{Budget, Reservation};
-use crate::error::RpcError;
+use crate::memory::{Budget, NoRoom, Reservation};
 use crate::sync::Mutex;
 
 /// How long a body may be arriving before it is given up for others when there is no room for all.
@@ -25,8 +24,8 @@ const ALLOCATED_BYTES_MAX: usize = 256 << 10;
 ///
 /// A body counts until its last part is dropped, which may be long after the response: a handler can outlive its
 /// caller.
+#[derive(Default)]
 pub(in crate::server) struct Bodies {
-    budget: Arc<Budget>,
     /// The bodies of several chunks that are still arriving, oldest first.
     arriving: Mutex<BTreeMap<u64, Arc<ArrivingBody>>>,
     next_id: AtomicU64,
@@ -45,33 +44,9 @@ struct Buffer {
 }
 
 impl Bodies {
-    /// Room for bodies of `total_bytes` together, and for two of the largest ones in any case: while one of them is
-    /// being processed, another can arrive.
-    pub(in crate::server) fn new(total_bytes: usize, body_bytes: usize) -> Self {
-        let limit = total_bytes.max(body_bytes.saturating_mul(2));
-        Self { budget: Budget::new(limit), arriving: Mutex::default(), next_id: AtomicU64::new(0) }
-    }
-
-    /// The error of a request for whose body there is no room.
-    pub(in crate::server) fn no_room(&self) -> RpcError {
-        let limit = self.budget.limit();
-        RpcError::resource_exhausted(format!(
-            "the requests under way fill the {limit} bytes that this server holds for request bodies: try again later"
-        ))
-    }
-
-    /// Reserves room for `bytes` of a body. If the budget is full, gives up bodies that are arriving slowly. Returns
-    /// `None` if that does not free enough.
-    pub(in crate::server) fn reserve(&self, bytes: usize) -> Option<Reservation> {
-        let mut reservation = self.budget.reserve(bytes);
-        if reservation.is_none() {
-            let has_room = || {
-                reservation = self.budget.reserve(bytes);
-                reservation.is_some()
-            };
-            self.make_room(has_room, None);
-        }
-        reservation
+    /// Reserves room for `bytes` of a body. If the budget is full, gives up bodies that are arriving slowly.
+    pub(in crate::server) fn reserve(&self, budget: &Arc<Budget>, bytes: usize) -> Result<Reservation, NoRoom> {
+        budget.reserve(bytes).or_else(|_| self.make_room(|| budget.reserve(bytes), None))
     }
 
     /// Begins a body of several chunks, which others may give up if it arrives slowly.
@@ -85,27 +60,32 @@ impl Bodies {
         since: Instant,
     ) -> BodyBuffer<'_> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        let given_up = reservation.budget().whole().no_room();
         let buffer = Mutex::new(Some(Buffer { bytes: Vec::new(), reservation }));
         let body = Arc::new(ArrivingBody { since, buffer });
         self.arriving().insert(id, Arc::clone(&body));
-        BodyBuffer { bodies: self, id, body, announced }
+        BodyBuffer { bodies: self, id, body, announced, given_up }
     }
 
-    /// Gives up bodies that have been arriving for too long, the oldest first, until `has_room`. Spares the body
-    /// `except`, which needs the room. Returns whether there is room now.
-    fn make_room(&self, mut has_room: impl FnMut() -> bool, except: Option<u64>) -> bool {
+    /// Gives up bodies that have been arriving for too long, the oldest first, until `reserve` succeeds. Spares the
+    /// body `except`, which needs the room.
+    fn make_room<T>(&self, mut reserve: impl FnMut() -> Result<T, NoRoom>, except: Option<u64>) -> Result<T, NoRoom> {
         let mut arriving = self.arriving();
-        while !has_room() {
+        loop {
+            let no_room = match reserve() {
+                Ok(reserved) => return Ok(reserved),
+                Err(no_room) => no_room,
+            };
             let oldest = arriving.iter().find(|(id, _)| Some(**id) != except);
-            let Some((&id, body)) = oldest else { return false };
-            if body.since.elapsed() < ARRIVING_MAX {
-                return false;
+            let Some((&id, body)) = oldest else { return Err(no_room) };
+            // An address that has used up its share gains nothing from the bodies of others.
+            if no_room.is_share || body.since.elapsed() < ARRIVING_MAX {
+                return Err(no_room);
             }
             // This frees the reservation. The reader of the body finds the buffer gone, and rejects its request.
             drop(body.buffer.lock().take());
             arriving.remove(&id);
         }
-        true
     }
 
     fn arriving(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<ArrivingBody>>> {
@@ -119,23 +99,28 @@ pub(in crate::server) struct BodyBuffer<'a> {
     id: u64,
     body: Arc<ArrivingBody>,
     announced: usize,
+    /// The refusal if the body is given up to make room for others.
+    given_up: NoRoom,
 }
 
 impl BodyBuffer<'_> {
-    /// Adds a chunk, and gives up other slow bodies if it needs their room. Returns `false` if there is still no room,
-    /// or if this body has been given up itself.
-    pub(in crate::server) fn push(&self, chunk: &[u8]) -> bool {
-        if self.try_push(chunk) {
-            return true;
-        }
-        self.bodies.make_room(|| self.try_push(chunk), Some(self.id))
+    /// Adds a chunk, and gives up other slow bodies if it needs their room. Fails if there is still no room, or if this
+    /// body has been given up itself.
+    pub(in crate::server) fn push(&self, chunk: &[u8]) -> Result<(), NoRoom> {
+        self.try_push(chunk).or_else(|no_room| {
+            // No room that others make could help a body that has been given up.
+            if self.body.buffer.lock().is_none() {
+                return Err(no_room);
+            }
+            self.bodies.make_room(|| self.try_push(chunk), Some(self.id))
+        })
     }
 
-    /// Adds a chunk without giving up other bodies. Returns `false` if the budget has no room for the larger buffer, or
-    /// if this body has been given up.
-    fn try_push(&self, chunk: &[u8]) -> bool {
+    /// Adds a chunk without giving up other bodies. Fails if the budget has no room for the larger buffer, or if this
+    /// body has been given up.
+    fn try_push(&self, chunk: &[u8]) -> Result<(), NoRoom> {
         let mut buffer = self.body.buffer.lock();
-        let Some(Buffer { bytes, reservation }) = buffer.as_mut() else { return false };
+        let Buffer { bytes, reservation } = buffer.as_mut().ok_or(self.given_up)?;
         let needed = bytes.len() + chunk.len();
         if needed > bytes.capacity() {
             // Doubling keeps chunks of one byte from being copied over and over.
@@ -147,19 +132,17 @@ impl BodyBuffer<'_> {
                 let at_most = self.announced.max(needed);
                 capacity = capacity.clamp(at_least, at_most);
             }
-            if !reservation.grow(capacity.saturating_sub(reservation.bytes())) {
-                return false;
-            }
+            reservation.grow(capacity.saturating_sub(reservation.bytes()))?;
             bytes.reserve_exact(capacity - bytes.len());
         }
         bytes.extend_from_slice(chunk);
-        true
+        Ok(())
     }
 
-    /// The whole body; `None` if it was given up to make room for others.
-    pub(in crate::server) fn finish(self) -> Option<Bytes> {
-        let Buffer { bytes, reservation } = self.body.buffer.lock().take()?;
-        Some(reservation.attach_to(Bytes::from(bytes)))
+    /// The whole body. Fails if it was given up to make room for others.
+    pub(in crate::server) fn finish(self) -> Result<Bytes, NoRoom> {
+        let Buffer { bytes, reservation } = self.body.buffer.lock().take().ok_or(self.given_up)?;
+        Ok(reservation.attach_to(Bytes::from(bytes)))
     }
 }
 

@@ -35,6 +35,10 @@ settings! {
         /// Like `total_body_bytes`, for requests of peers, which have their own budget: see
         /// [`HttpServer::reserve_for_peers`](crate::HttpServer::reserve_for_peers). 32 MiB.
         total_peer_body_bytes: usize = 32 << 20,
+        /// The memory that the arguments of one call may take beside their text once they are decoded, as estimated
+        /// while they are read: `[{},{},{}]` can become three large structs. Beyond it, the call fails with
+        /// `invalid_argument`. The arguments of all calls together may take twice as much. 128 MiB.
+        decoded_bytes: usize = 128 << 20,
         /// Bytes of a refused body that are read and discarded. Many clients only read a response after they have sent
         /// the whole request, and would see a broken connection instead of the error. 64 MiB.
         discarded_body_bytes: usize = 64 << 20,
@@ -55,6 +59,10 @@ settings! {
         concurrent_peer_calls: usize = 4_096,
         /// Streams that are open at the same time. 4,096.
         streams: usize = 4_096,
+        /// Bytes that all open streams keep: their arguments, the answers of live queries, and the items that wait in
+        /// [`ItemSender::send`](crate::stream::ItemSender::send). The last quarter is reserved for streams that keep
+        /// up to 64 KiB. 128 MiB.
+        total_stream_bytes: usize = 128 << 20,
         /// Streams from callers that are open at the same time. 512.
         client_streams: usize = 512,
         /// How long a caller may take to begin the next item of its stream, unless the reply is a stream too. 10 min.
@@ -104,6 +112,11 @@ settings! {
 }
 
 impl Limits {
+    /// What one IP address may use of a limit.
+    pub(in crate::server) fn share_of_address(&self, limit: usize) -> usize {
+        limit.saturating_mul(self.percent_per_address.min(100)).div_ceil(100)
+    }
+
     /// Shortens the timeouts that a clock could not hold.
     pub(in crate::server) fn bound_timeouts(&mut self) {
         for timeout in [

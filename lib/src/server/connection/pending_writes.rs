@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::log::LogThrottle;
-use crate::server::admission::budget::Reservation;
+use crate::memory::Reservation;
 use crate::server::sockets::table::{ActiveRequest, Connection};
 use crate::sync::Mutex;
 

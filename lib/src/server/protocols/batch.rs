@@ -73,6 +73,7 @@ pub(super) fn gather(
     if items.is_empty() {
         return Err(empty_batch());
     }
+    check_room(state, &context, items.len())?;
     let mut batch = Batch::new(state, context, items.len());
     // The caller can read nothing before the last call has ended, so calls must not wait for that.
     batch.max_unread = usize::MAX;
@@ -122,6 +123,7 @@ async fn answer_batch(state: &ServerState, body: &Bytes, context: RequestContext
     let text = text(body)?;
     let mut items = items(text, max_calls)?;
     let count = items.left();
+    check_room(state, &context, count)?;
     let mut batch = Batch::new(state, context, count);
     let mut owes_reply = false;
     while items.left() > 0 {
@@ -167,6 +169,14 @@ async fn answer_batch(state: &ServerState, body: &Bytes, context: RequestContext
     tokio::spawn(batch.stream_replies(chunks).in_current_span());
     let chunks = stream::poll_fn(move |task| receiver.poll_recv(task).map(|chunk| chunk.map(Ok::<_, Infallible>)));
     Ok(Answer::Streamed(Body::from_stream(chunks)))
+}
+
+/// Refuses a long batch of a client as a whole if not even the errors of its calls would find room.
+fn check_room(state: &ServerState, context: &RequestContext, calls: usize) -> Result<(), ErrorObject> {
+    if calls > SHORT_BATCH_CALLS && !context.is_peer {
+        state.check_room_for_batch()?;
+    }
+    Ok(())
 }
 
 /// The elements of a batch as parts of its body.

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 use crate::envelope;
 use crate::error::RpcError;
-use crate::server::admission::bodies::{Bodies, BodyBuffer};
-use crate::server::admission::budget::Reservation;
+use crate::memory::{NoRoom, Reservation};
+use crate::server::admission::bodies::BodyBuffer;
 use crate::server::admission::limits::Limits;
 use crate::server::admission::source::RequestSource;
 use crate::server::response::Rejection;
@@ -91,12 +91,7 @@ pub(super) async fn receive(
         // The connections of peers are the last to be closed to make room.
         connection.set_peer();
     }
-    let body = read(state, head, body, expected).await?;
-    // The quota of an address does not apply to peers.
-    if is_peer {
-        return Ok(body);
-    }
-    Ok(state.count_body(body)?)
+    read(state, head, body, expected).await
 }
 
 /// Reads a body, and reserves room for it until the result is dropped. Fails if the body is too large, too slow or cut
@@ -105,7 +100,6 @@ pub(super) async fn receive(
 /// A body that is too large or finds no room is still read and discarded, up to `discarded_body_bytes`, so that a
 /// caller that is still sending can read the rejection afterwards.
 async fn read(state: &ServerState, head: &Parts, mut body: Body, expected: Expected) -> Result<Bytes, Rejection> {
-    let bodies = state.bodies(expected.is_peer);
     let limits = state.limits();
     let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     let is_too_large = announced > limits.body_bytes;
@@ -138,37 +132,44 @@ async fn read(state: &ServerState, head: &Parts, mut body: Body, expected: Expec
         arrived = match arrived {
             Arrived::Rejected(rejection) if total > limits.discarded_body_bytes => return Err(rejection),
             Arrived::Rejected(rejection) => Arrived::Rejected(rejection),
-            before => add(before, chunk, bodies, announced, since),
+            before => add(state, before, chunk, Arrival { is_peer: expected.is_peer, announced, since })
+                .unwrap_or_else(|no_room| Arrived::Rejected(RpcError::from(no_room).into())),
         };
     }
     match arrived {
         Arrived::Nothing => Ok(Bytes::new()),
         Arrived::OneChunk(bytes, reservation) => Ok(reservation.attach_to(bytes)),
-        Arrived::Chunks(buffer) => buffer.finish().ok_or_else(|| bodies.no_room().into()),
+        Arrived::Chunks(buffer) => Ok(buffer.finish().map_err(RpcError::from)?),
         Arrived::Rejected(rejection) => Err(rejection),
     }
 }
 
-/// Adds a chunk to what has arrived `before`, or rejects the body if there is no room for it.
-fn add<'a>(before: Arrived<'a>, chunk: Bytes, bodies: &'a Bodies, announced: usize, since: Instant) -> Arrived<'a> {
+/// What is known of a body from its beginning on.
+struct Arrival {
+    is_peer: bool,
+    /// The size that its caller has stated, or 0.
+    announced: usize,
+    since: Instant,
+}
+
+/// Adds a chunk to what has arrived `before`, if there is room for it.
+fn add<'a>(state: &'a ServerState, before: Arrived<'a>, chunk: Bytes, arrival: Arrival) -> Result<Arrived<'a>, NoRoom> {
+    let Arrival { is_peer, announced, since } = arrival;
     let buffer = match before {
-        Arrived::Rejected(_) => return before,
+        Arrived::Rejected(_) => return Ok(before),
         Arrived::Nothing => {
-            return match bodies.reserve(chunk.len()) {
-                Some(reservation) => Arrived::OneChunk(chunk, reservation),
-                None => Arrived::Rejected(bodies.no_room().into()),
-            };
+            let reservation = state.reserve_body(is_peer, chunk.len())?;
+            return Ok(Arrived::OneChunk(chunk, reservation));
         }
         Arrived::OneChunk(first, reservation) => {
-            let buffer = bodies.begin(reservation, announced, since);
-            if !buffer.push(&first) {
-                return Arrived::Rejected(bodies.no_room().into());
-            }
+            let buffer = state.bodies(is_peer).begin(reservation, announced, since);
+            buffer.push(&first)?;
             buffer
         }
         Arrived::Chunks(buffer) => buffer,
     };
-    if buffer.push(&chunk) { Arrived::Chunks(buffer) } else { Arrived::Rejected(bodies.no_room().into()) }
+    buffer.push(&chunk)?;
+    Ok(Arrived::Chunks(buffer))
 }
 
 type NextFrame = Option<Result<hyper::body::Frame<Bytes>, axum::Error>>;

@@ -232,8 +232,8 @@ async fn read_call(
             async move {
                 let Some((flags, message)) = input.envelope().await? else { return Ok(None) };
                 let is_compressed = is_compressed(flags, is_gzip)?;
-                let json = expand::request(input.state(), &method, wire, is_compressed, message).await?;
-                Ok(Some((json, input)))
+                let json = expand::request(input.state(), &method, wire, is_compressed, message).await;
+                Ok(Some((json.map_err(Rejection::into_error)?, input)))
             }
         });
         input = Some(StreamSlot::filled(items));
@@ -273,6 +273,7 @@ async fn read_call(
         shares_headers: false,
         stream: None,
         input,
+        memory: None,
     })
 }
 

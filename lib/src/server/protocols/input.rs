@@ -158,20 +158,16 @@ impl Input {
             return Ok((chunk.split_to(length), true));
         }
         // A longer item is collected in the server's budget for bodies. Its reservation begins empty and grows with
-        // each part. If the budget is full, `bodies` may give up a slow item for others: `push` or `finish` then fails.
-        let bodies = state.client_bodies();
+        // each part. If the budget is full, a slow item may be given up for others: `push` or `finish` then fails.
         let since = Instant::now();
-        let reservation = bodies.reserve(0).ok_or_else(|| bodies.no_room())?;
-        let buffer = bodies.begin(reservation, announced, since);
+        let buffer = state.bodies(false).begin(state.memory(false).bodies.empty_reservation(), announced, since);
         let mut taken = 0;
         let is_whole = loop {
             let length = end(chunk, taken);
             let part = chunk.split_to(length.unwrap_or(chunk.len()));
             taken += part.len();
             check(taken)?;
-            if !buffer.push(&part) {
-                return Err(bodies.no_room());
-            }
+            buffer.push(&part)?;
             if length.is_some() {
                 break true;
             }
@@ -181,8 +177,6 @@ impl Input {
             };
             *chunk = frame.map_err(|_| cut_off())?.into_data().unwrap_or_default();
         };
-        let item = buffer.finish().ok_or_else(|| bodies.no_room())?;
-        // The item also counts against the quota of the caller's address, until it is dropped.
-        Ok((state.count_body(item)?, is_whole))
+        Ok((buffer.finish()?, is_whole))
     }
 }

@@ -85,6 +85,7 @@ fn unnamed_call(source: RequestSource<'_>, head: Parts, deadline: Option<Instant
         shares_headers: false,
         stream: None,
         input: None,
+        memory: None,
     }
 }
 

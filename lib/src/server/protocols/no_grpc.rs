@@ -5,7 +5,6 @@ use bytes::Bytes;
 use http::Response;
 use http::request::Parts;
 
-use crate::error::RpcResult;
 use crate::server::admission::source::RequestSource;
 use crate::server::response::Rejection;
 use crate::server::state::ServerState;
@@ -31,7 +30,7 @@ impl GrpcRequest {
 }
 
 /// A compressed body is refused before it is read.
-pub(super) async fn decompress_body(_: &ServerState, body: Bytes) -> RpcResult<Bytes> {
+pub(super) async fn decompress_body(_: &ServerState, body: Bytes) -> Result<Bytes, Rejection> {
     Ok(body)
 }
 

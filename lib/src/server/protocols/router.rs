@@ -271,6 +271,7 @@ async fn call(
         shares_headers: false,
         stream: None,
         input,
+        memory: None,
     };
     let mut response = match descriptor.and_then(|method| method.stream) {
         Some(stream) => Box::pin(streams::answer(state, is_event_source, stream, call)).await,

@@ -2,6 +2,7 @@
 //! does not read costs one chunk here, and what its socket buffers.
 
 mod encoding;
+pub(super) mod room;
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -21,13 +22,13 @@ use traitwire_schema::StreamDescriptor;
 use super::body::Layout;
 use crate::call::Call;
 use crate::error::{Code, RpcError, RpcResult};
-use crate::server::admission::budget::{UNCOUNTED_BYTES, without_spare_room};
 use crate::server::admission::content::{list_items, media_type};
 use crate::server::response::{ACCEL_BUFFERING, Rejection};
 use crate::server::state::{ServerCall, ServerState, StreamPermit, shutting_down};
 use crate::stream::{Items, StreamItem, StreamSlot};
 
 use self::encoding::Encoding;
+use self::room::{ItemRoom, Room};
 
 /// Items that are ready are sent together, up to this size.
 const CHUNK_BYTES: usize = 16 << 10;
@@ -37,9 +38,6 @@ const FULL_CHUNK_BYTES: usize = CHUNK_BYTES + (1 << 10);
 
 /// A stream that has sent this much lets the server look for other work.
 const TURN_BYTES: usize = 64 << 10;
-
-/// How often a stream that waits for room among the unread replies looks again.
-const ROOM_PAUSE: Duration = Duration::from_millis(50);
 
 /// How a protocol writes a stream.
 pub(super) trait Framing: Send {
@@ -145,8 +143,7 @@ pub(super) async fn open(
         was_full: false,
         turn_bytes: 0,
         pause: None,
-        has_large_items: false,
-        lacks_room: None,
+        room: ItemRoom::default(),
     }))
 }
 
@@ -183,44 +180,10 @@ struct StreamBody {
     turn_bytes: usize,
     /// A task that ends once the runtime has looked for other work.
     pause: Option<JoinHandle<()>>,
-    /// Whether a chunk has counted among the unread replies.
-    has_large_items: bool,
-    /// Since when it waits for room, and when it looks again.
-    lacks_room: Option<(Instant, Pin<Box<Sleep>>)>,
-}
-
-/// What a stream knows about room for its next chunk among the unread replies.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Room {
-    /// There is none yet, so the stream takes no items.
-    Awaited,
-    /// The stream has found some, so the chunk may exceed the budget.
-    Granted,
-    /// A large chunk must get a reservation, or the stream ends.
-    Unchecked,
+    room: ItemRoom,
 }
 
 impl StreamBody {
-    /// Says whether the stream may make its next chunk, given the budget for unread replies.
-    ///
-    /// A stream that has had large items waits while the budget is full (`Awaited`), until there is room (`Granted`).
-    /// So other callers, who fill the budget by not reading, do not end it. After `write_timeout` it stops waiting, and
-    /// a stream without large items never waits. Both get `Unchecked`: a large chunk that does not fit ends the stream.
-    fn poll_room(&mut self, context: &mut Context<'_>) -> Room {
-        while self.has_large_items && !self.state.has_room_for_reply() {
-            let (since, pause) = self.lacks_room.get_or_insert_with(|| (Instant::now(), Box::pin(sleep(ROOM_PAUSE))));
-            if since.elapsed() >= self.state.limits().write_timeout {
-                return Room::Unchecked;
-            }
-            if pause.as_mut().poll(context).is_pending() {
-                return Room::Awaited;
-            }
-            pause.as_mut().reset(Instant::now() + ROOM_PAUSE);
-        }
-        self.lacks_room = None;
-        if self.has_large_items { Room::Granted } else { Room::Unchecked }
-    }
-
     /// Writes to `out` the items that are ready, up to about one chunk, or else a heartbeat if one is due. Ends the
     /// stream after its last item, at an error, at a shutdown and at its deadline. Only items need `room`.
     fn poll_write(&mut self, context: &mut Context<'_>, room: Room, out: &mut Vec<u8>) {
@@ -270,23 +233,11 @@ impl StreamBody {
 
     /// Counts `out` among the unread replies. If there is no room for it, ends the stream and returns that end instead.
     fn count_chunk(&mut self, out: Vec<u8>, room: Room) -> Bytes {
-        if out.len() <= UNCOUNTED_BYTES {
-            return out.into();
-        }
-        // `poll_room` has found room, so the chunk is counted even if it exceeds the budget. `attach_to` keeps the
-        // reservation until the bytes are dropped.
-        if room == Room::Granted && out.len() <= self.state.limits().reply_bytes {
-            return self.state.reserve_reply_unchecked(out.len()).attach_to(out.into());
-        }
-        self.has_large_items = true;
-        match self.state.reserve_reply(out.len()) {
-            Ok(reservation) => reservation.attach_to(out.into()),
-            Err(error) => {
-                let mut end = Vec::new();
-                self.end(&mut end, Some(&error));
-                end.into()
-            }
-        }
+        self.room.count(&self.state, out, room).unwrap_or_else(|error| {
+            let mut end = Vec::new();
+            self.end(&mut end, Some(&error));
+            end.into()
+        })
     }
 
     fn end(&mut self, out: &mut Vec<u8>, error: Option<&RpcError>) {
@@ -313,17 +264,18 @@ impl hyper::body::Body for StreamBody {
             let _ = ready!(pause.poll_unpin(context));
             self.pause = None;
         }
-        let room = self.poll_room(context);
+        let this = &mut *self;
+        let began = ready!(this.state.stream_pace().poll_turn(context));
+        let room = this.room.poll(&this.state, context);
         let mut out = Vec::with_capacity(if self.was_full { FULL_CHUNK_BYTES } else { 0 });
         self.poll_write(context, room, &mut out);
         self.was_full = out.len() >= CHUNK_BYTES;
-        // A chunk is counted by its length, so a buffer that is mostly unused is shrunk.
-        let out = without_spare_room(out);
+        self.state.stream_pace().end_turn(began);
         if out.is_empty() {
             // A stream that has just ended may still have trailers to send.
             return if self.open.is_none() { self.poll_frame(context) } else { Poll::Pending };
         }
-        self.written = Instant::now();
+        self.written = began;
         self.turn_bytes += out.len();
         if self.turn_bytes >= TURN_BYTES {
             // On a task of its own: hyper may poll a body again at once, which would end the pause.

@@ -15,6 +15,7 @@
 //! `inputs.rs` has the streams that a caller sends. Stubs, which are Traitwire's own generated clients, speak a variant
 //! that makes calls cheaper: see [`STUB_PROTOCOL`].
 
+mod frames;
 mod handshake;
 mod incoming;
 mod inputs;
@@ -24,7 +25,7 @@ mod stub;
 mod subscriptions;
 
 use std::future::poll_fn;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -40,14 +41,13 @@ use tokio_websockets::{CloseCode, Message};
 use self::incoming::Incoming;
 use self::inputs::Inputs;
 use self::socket::Socket;
-use self::subscriptions::{Cancelled, Notification, Subscriptions};
+use self::subscriptions::{Cancelled, Subscriptions};
 use super::batch;
 use super::batch::replies::{RESULT_CHUNK_BYTES, Reply, ReplyWriter};
 use super::batch::requests::{BatchItem, RequestContext, RunningCall, StreamReplies, single_item, start};
 use super::batch::turns::renew_budget;
-use crate::error::{RpcError, RpcResult};
+use crate::error::RpcError;
 use crate::jsonrpc::{self, ErrorObject, Request, RequestId, is_array};
-use crate::server::admission::budget::UNCOUNTED_BYTES;
 use crate::server::sockets::table::Connection;
 use crate::server::state::ServerState;
 use crate::websocket::{CANCEL, CLOSING};
@@ -100,7 +100,8 @@ enum Event {
     Replied(Reply),
     /// All calls of a batch have ended.
     Gathered(Result<ReplyWriter, oneshot::error::RecvError>),
-    Notification(Notification),
+    /// An item or the end of a subscription, which counts among the unread replies.
+    Notification(Bytes),
     /// An item of the caller that had no room has been passed on to its handler, or given up.
     Unblocked,
     KeepAlive,
@@ -112,7 +113,7 @@ enum Disconnect {
     /// The caller has closed it, or it has broken.
     Gone,
     /// The server closes it and sends the caller the reason.
-    Closed(CloseCode, &'static str),
+    Closed(CloseCode, String),
 }
 
 impl From<tokio_websockets::Error> for Disconnect {
@@ -131,8 +132,8 @@ async fn serve(
     is_stub: bool,
 ) {
     // `Incoming` limits the memory and the time of messages that are still arriving. `Socket` reads whole ones.
-    let socket = Incoming::new(socket, state.clone(), state.unfinished_messages(context.is_peer).clone());
-    let socket = Socket::new(socket, state.clone(), is_stub);
+    let budget = Arc::clone(&state.memory(context.is_peer).arriving_messages);
+    let socket = Socket::new(Incoming::new(socket, state.clone(), budget, is_stub), state.clone());
     let mut keep_alive = interval_at(Instant::now() + KEEP_ALIVE_INTERVAL, KEEP_ALIVE_INTERVAL);
     keep_alive.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut session = Session {
@@ -152,7 +153,7 @@ async fn serve(
         has_pinged: false,
     };
     match session.run().await {
-        Disconnect::Closed(code, reason) => session.socket.close(code, reason).await,
+        Disconnect::Closed(code, reason) => session.socket.close(code, &reason).await,
         Disconnect::Gone => session.socket.finish().await,
     }
 }
@@ -204,9 +205,9 @@ impl Session {
         self.send_replies_to_stub()?;
         if self.is_closing && !self.is_stub() && self.is_idle() {
             for ended in self.subscriptions.end_all() {
-                self.socket.send(ended.into_json())?;
+                self.socket.send(ended.into_json().into())?;
             }
-            return Err(Disconnect::Closed(CloseCode::GOING_AWAY, "the server is shutting down"));
+            return Err(Disconnect::Closed(CloseCode::GOING_AWAY, "the server is shutting down".to_owned()));
         }
         // A full server may close a connection without calls and subscriptions to make room.
         self.set_quiet(self.is_idle() && self.subscriptions.is_empty());
@@ -291,7 +292,7 @@ impl Session {
                 // A batch of notifications has none.
                 if replies.has_any() { self.send(replies) } else { Ok(()) }
             }
-            Event::Notification(notification) => self.socket.send(notification.into_json()),
+            Event::Notification(text) => self.socket.send_counted(text),
             Event::Unblocked => Ok(()),
             Event::KeepAlive => self.check_alive(),
             Event::Shutdown => {
@@ -329,7 +330,7 @@ impl Session {
         // These are the same bytes as `text`, in a form that the calls can keep parts of.
         let body = Bytes::from(message.clone().into_payload());
         // A message without room is still parsed, so that each of its calls gets the error under its own id.
-        let (body, refusal) = match self.count(body.clone()) {
+        let (body, refusal) = match self.state.count_body(self.context.is_peer, body.clone()) {
             Ok(counted) => (counted, None),
             Err(error) => (body, Some(error)),
         };
@@ -350,18 +351,6 @@ impl Session {
             }
             Err(error) => self.refuse(error),
         }
-    }
-
-    /// Counts a message among the request bodies of the server until the last call in it has ended.
-    fn count(&self, text: Bytes) -> RpcResult<Bytes> {
-        if text.len() <= UNCOUNTED_BYTES {
-            return Ok(text);
-        }
-        let bodies = self.state.bodies(self.context.is_peer);
-        let reservation = bodies.reserve(text.len()).ok_or_else(|| bodies.no_room())?;
-        let counted = reservation.attach_to(text);
-        // A client's message also counts against the quota of its address. Peers have no quota.
-        if self.context.is_peer { Ok(counted) } else { self.state.count_body(counted) }
     }
 
     /// Handles a request that is not part of a batch. Only such a request can open or continue a stream of the caller.

@@ -5,13 +5,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Weak};
 
 use axum::extract::ConnectInfo;
-use bytes::Bytes;
 use http::Extensions;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{ServerState, Shared};
 use crate::error::{RpcError, RpcResult};
-use crate::server::admission::budget::{Budget, UNCOUNTED_BYTES};
+use crate::memory::Memory;
 use crate::server::admission::limits::Limits;
 use crate::server::sockets::table::Connection;
 use crate::sync::Mutex;
@@ -25,24 +24,19 @@ pub(super) struct Quota {
     pub(super) calls: Arc<Semaphore>,
     pub(super) streams: Arc<Semaphore>,
     client_streams: Arc<Semaphore>,
-    pub(super) bodies: Arc<Budget>,
-    pub(super) unread_replies: Arc<Budget>,
+    pub(super) memory: Arc<Memory>,
 }
 
 impl Quota {
-    /// The quota of one address: `percent_per_address` of the server's limits on calls, streams, bodies and replies.
-    fn new(limits: &Limits, unread_replies: &Arc<Budget>) -> Self {
-        let part = |limit: usize| limit.saturating_mul(limits.percent_per_address.min(100)).div_ceil(100);
-        // A budget keeps its last quarter for small reservations. With twice the size of the largest body or reply,
-        // that one still fits into the rest.
-        let bytes = |total: usize, largest: usize| part(total).max(largest.saturating_mul(2));
+    /// The quota of one address: `percent_per_address` of the server's limits on calls, streams and memory.
+    fn new(limits: &Limits, memory: &Memory) -> Self {
+        let permits =
+            |limit: usize| Arc::new(Semaphore::new(limits.share_of_address(limit.min(Semaphore::MAX_PERMITS))));
         Self {
-            calls: Arc::new(Semaphore::new(part(limits.concurrent_calls))),
-            streams: Arc::new(Semaphore::new(part(limits.streams.min(Semaphore::MAX_PERMITS)))),
-            client_streams: Arc::new(Semaphore::new(part(limits.client_streams.min(Semaphore::MAX_PERMITS)))),
-            bodies: Budget::new(bytes(limits.total_body_bytes, limits.body_bytes)),
-            // What is reserved in this budget counts in that of the server too.
-            unread_replies: unread_replies.part(bytes(limits.unread_reply_bytes, limits.reply_bytes)),
+            calls: permits(limits.concurrent_calls),
+            streams: permits(limits.streams),
+            client_streams: permits(limits.client_streams),
+            memory: Arc::new(memory.share(limits)),
         }
     }
 }
@@ -50,12 +44,7 @@ impl Quota {
 impl Callers {
     /// The quota of the caller whose connection has these extensions. `None` if there is no limit for it: it is on the
     /// same machine, or has no address.
-    pub(super) fn quota(
-        &self,
-        connection: &Extensions,
-        limits: &Limits,
-        unread_replies: &Arc<Budget>,
-    ) -> Option<Arc<Quota>> {
+    pub(super) fn quota(&self, connection: &Extensions, limits: &Limits, memory: &Memory) -> Option<Arc<Quota>> {
         let ConnectInfo(address) = connection.get::<ConnectInfo<SocketAddr>>()?;
         let address = address.ip().to_canonical();
         if address.is_loopback() {
@@ -67,7 +56,7 @@ impl Callers {
         }
         // Callers that have disconnected leave stale entries, which are removed when the next one is added.
         quotas.retain(|_, quota| quota.strong_count() > 0);
-        let quota = Arc::new(Quota::new(limits, unread_replies));
+        let quota = Arc::new(Quota::new(limits, memory));
         quotas.insert(address, Arc::downgrade(&quota));
         Some(quota)
     }
@@ -89,31 +78,14 @@ pub(in crate::server) struct StreamPermit {
 impl ServerState {
     /// The same server for a connection with these extensions.
     pub(in crate::server) fn for_connection(&self, connection: &Connection, extensions: &Extensions) -> Self {
-        let Shared { callers, limits, unread_replies, peer_check, .. } = &*self.shared;
+        let Shared { callers, limits, memory, peer_check, .. } = &*self.shared;
         Self {
-            quota: callers.quota(extensions, limits, unread_replies),
+            quota: callers.quota(extensions, limits, memory),
             // Without a check, any caller may claim to be a peer.
             may_be_peer: peer_check.as_ref().is_none_or(|is_peer| is_peer(extensions)),
             has_succeeded: Some(Arc::clone(&connection.has_succeeded)),
             ..self.clone()
         }
-    }
-
-    /// Counts a body that has arrived among those of its caller, until it is dropped.
-    pub(in crate::server) fn count_body(&self, body: Bytes) -> RpcResult<Bytes> {
-        let Some(quota) = &self.quota else { return Ok(body) };
-        if body.len() <= UNCOUNTED_BYTES {
-            return Ok(body);
-        }
-        let reservation =
-            quota.bodies.reserve(body.len()).ok_or_else(|| quota_exceeded("request bodies").not_executed())?;
-        Ok(reservation.attach_to(body))
-    }
-
-    /// Large messages on WebSockets that are still arriving. They have a budget of their own, since nothing tells which
-    /// of them will ever be complete.
-    pub(in crate::server) fn unfinished_messages(&self, is_peer: bool) -> &Arc<Budget> {
-        if is_peer { &self.shared.unfinished_peer_messages } else { &self.shared.unfinished_messages }
     }
 
     /// Makes room for a stream until the permit is dropped.
@@ -162,8 +134,8 @@ mod tests {
     fn connections_from_one_address_have_one_share() {
         let callers = Callers::default();
         let limits = Limits::default().concurrent_calls(3);
-        let unread = Budget::new(limits.unread_reply_bytes);
-        let quota = |address| callers.quota(&connection(address), &limits, &unread);
+        let memory = Memory::for_clients(&limits);
+        let quota = |address| callers.quota(&connection(address), &limits, &memory);
         let first = quota("10.0.0.1:1").unwrap();
         assert_eq!(first.calls.available_permits(), 2, "half, and the rest of the division");
         assert!(Arc::ptr_eq(&first, &quota("10.0.0.1:2").unwrap()));

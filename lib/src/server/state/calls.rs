@@ -23,6 +23,8 @@ use crate::call::{Call, deadline_after};
 use crate::error::{RpcError, RpcResult};
 use crate::handler::RunningHandler;
 use crate::log::Excerpt;
+use crate::memory::UNCOUNTED_BYTES;
+use crate::server::admission::limits::Limits;
 use crate::server::pages::metrics::MeasuredCall;
 
 /// Of this many calls that may run at the same time, one is reserved for urgent methods.
@@ -30,6 +32,12 @@ const CALLS_PER_URGENT: usize = 16;
 
 /// Arguments of this size can take milliseconds to decode.
 pub(in crate::server) const LARGE_ARGUMENTS_BYTES: usize = 256 << 10;
+
+/// So can arguments with this many values, such as a list of empty objects, which has only 24 KiB.
+const MANY_VALUES: usize = 8 << 10;
+
+/// A server decodes on one more thread for this many of its largest bodies that it has room for.
+const BODIES_PER_DECODING_THREAD: usize = 4;
 
 /// A call that the server has admitted or refused.
 pub(in crate::server) struct ServerCall {
@@ -43,6 +51,8 @@ pub(in crate::server) struct ServerCall {
 struct CallPermits {
     _all: OwnedSemaphorePermit,
     _own: Option<OwnedSemaphorePermit>,
+    /// Keeps large arguments charged until the handler has ended, even if it or a layer goes on with a copy of them.
+    _arguments: Option<Bytes>,
 }
 
 /// A call that does not count in the metrics.
@@ -109,8 +119,10 @@ impl ServerState {
         {
             call.deadline = method.timeout_ms.and_then(|ms| deadline_after(Duration::from_millis(ms)));
         }
-        match self.take_permits(&call) {
-            Ok(permits) if blocks_runtime(&call) && self.mount.may_change_threads() => {
+        let is_for_peers = self.is_for_peers(&call.method);
+        call.memory = Some(Arc::clone(self.memory(is_for_peers)));
+        match self.take_permits(&call, is_for_peers) {
+            Ok(permits) if blocks_runtime(&call, is_for_peers) && self.mount.may_change_threads() => {
                 self.begin_on_other_thread(call, permits)
             }
             Ok(permits) => self.shared.handler.run(call, permits),
@@ -119,9 +131,8 @@ impl ServerState {
     }
 
     /// Makes room for a call within the quota of its caller's address, and then within the limit of the server.
-    fn take_permits(&self, call: &Call) -> RpcResult<CallPermits> {
+    fn take_permits(&self, call: &Call, is_for_peers: bool) -> RpcResult<CallPermits> {
         let Shared { calls, peer_calls, limits, .. } = &*self.shared;
-        let is_for_peers = self.is_for_peers(&call.method);
         let calls = if is_for_peers { peer_calls } else { calls };
         let limit = if is_for_peers { limits.concurrent_peer_calls } else { limits.concurrent_calls };
         // By default, other calls of clients leave 1,024 of the 16,384 permits to urgent methods.
@@ -140,7 +151,8 @@ impl ServerState {
         if calls.available_permits() > reserved
             && let Ok(permit) = Arc::clone(calls).try_acquire_owned()
         {
-            return Ok(CallPermits { _all: permit, _own: own });
+            let arguments = (call.arguments.len() > UNCOUNTED_BYTES).then(|| call.arguments.clone());
+            return Ok(CallPermits { _all: permit, _own: own, _arguments: arguments });
         }
         // The shutdown itself takes all permits.
         if self.is_shutting_down() {
@@ -190,7 +202,9 @@ impl ServerState {
     /// Runs a call whose arguments are positional, as a JSON array.
     pub(in crate::server) fn call_with_positional(&self, call: Call) -> ServerCall {
         let Some(method) = call.descriptor else { return self.call(call) };
-        match self.shared.positional.to_named(method, &call.arguments) {
+        let named = self.shared.positional.to_named(method, &call.arguments);
+        // These arguments are a copy, which may outlive the body.
+        match named.and_then(|named| self.count_body(self.is_for_peers(&call.method), named)) {
             Ok(arguments) => self.call(Call { arguments, ..call }),
             Err(error) => RunningHandler::failed(error.for_method(Some(method))).into(),
         }
@@ -198,6 +212,53 @@ impl ServerState {
 }
 
 /// Whether decoding the arguments of a call would hold up everything else, because the runtime has only one thread.
-fn blocks_runtime(call: &Call) -> bool {
-    call.arguments.len() >= LARGE_ARGUMENTS_BYTES && Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread
+fn blocks_runtime(call: &Call, is_for_peers: bool) -> bool {
+    let bytes = call.arguments.len();
+    if bytes < MANY_VALUES {
+        return false;
+    }
+    // The messages of peers must keep their order where they can, and their values are not decoded one by one.
+    let is_slow = bytes >= LARGE_ARGUMENTS_BYTES || (!is_for_peers && values_at_most(&call.arguments) >= MANY_VALUES);
+    is_slow && Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread
+}
+
+/// An upper bound on the number of values inside a JSON text: each follows one of three characters. Counting those
+/// takes far less time than parsing.
+fn values_at_most(json: &[u8]) -> usize {
+    [b',', b'[', b'{'].into_iter().map(|character| memchr::memchr_iter(character, json).count()).sum()
+}
+
+/// How many threads may decode and expand large arguments at once. Each takes memory while it works, so a server with
+/// little room for bodies has few, however many cores there are: four by default.
+pub(super) fn decoding_threads(limits: &Limits, spare_cores: usize) -> usize {
+    let bodies = limits.total_body_bytes / limits.body_bytes.max(1);
+    (bodies / BODIES_PER_DECODING_THREAD).clamp(1, spare_cores)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_server_decodes_on_few_threads() {
+        for (total_mib, spare_cores, expected) in [(12, 63, 1), (32, 63, 2), (64, 63, 4), (64, 1, 1), (0, 8, 1)] {
+            let limits = Limits::default().total_body_bytes(total_mib << 20);
+            assert_eq!(decoding_threads(&limits, spare_cores), expected, "{total_mib} MiB, {spare_cores} cores");
+        }
+    }
+
+    #[tokio::test]
+    async fn arguments_leave_the_only_thread_if_they_are_long_or_have_many_values() {
+        for (arguments, is_for_peers, expected) in [
+            (format!("\"{}\"", "a".repeat(200_000)), false, false),
+            (format!("\"{}\"", "a".repeat(300_000)), false, true),
+            (format!("[{}0]", "0,".repeat(8_000)), false, false),
+            (format!("[{}0]", "0,".repeat(9_000)), false, true),
+            (format!("[{}0]", "[[[]]],".repeat(3_000)), false, true),
+            (format!("[{}0]", "0,".repeat(9_000)), true, false),
+        ] {
+            let bytes = arguments.len();
+            assert_eq!(blocks_runtime(&Call::new("put", arguments), is_for_peers), expected, "{bytes} bytes");
+        }
+    }
 }

@@ -1,21 +1,17 @@
 //! What a server shares for gRPC and HTTP/2.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::task::spawn_blocking;
 use traitwire_schema::ServiceDescriptor;
 
-use super::{ServerState, shutting_down};
+use super::{SEARCH_INTERVAL, ServerState, shutting_down};
 use crate::error::RpcResult;
 use crate::log::LogThrottle;
-use crate::server::admission::budget::{Budget, Reservation};
+use crate::memory::{Budget, Holding, Reservation};
 use crate::server::admission::limits::Limits;
 use crate::server::pages::health::HealthChecks;
 use crate::server::routes::Routes;
-
-/// How often a server without room for requests looks for a connection to close. That takes time for each connection.
-const SEARCH_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(super) struct Shared {
     routes: Routes,
@@ -27,7 +23,7 @@ pub(super) struct Shared {
 
 impl Shared {
     pub(super) fn new(services: &[&'static ServiceDescriptor], health: &Arc<HealthChecks>, limits: &Limits) -> Self {
-        let requests = Budget::new(limits.http2_request_bytes);
+        let requests = Budget::new(Holding::Http2Requests, limits.http2_request_bytes);
         Self { routes: Routes::new(services, health), requests, searches: LogThrottle::new(SEARCH_INTERVAL) }
     }
 }
@@ -46,7 +42,7 @@ impl ServerState {
         if requests.is_full() && searches.permit().is_some() {
             self.connections().close_most_waiting();
         }
-        requests.reserve(bytes)
+        requests.reserve(bytes).ok()
     }
 
     /// Does long work on one of the threads that decode large arguments, as soon as one is free. Fails if the runtime

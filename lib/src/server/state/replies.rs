@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::ServerState;
 use crate::error::{RpcError, RpcResult};
-use crate::server::admission::budget::{Budget, Reservation, UNCOUNTED_BYTES};
+use crate::memory::{Budget, Reservation, UNCOUNTED_BYTES};
 use crate::server::admission::limits::Limits;
 
 /// How long after a large reply further ones are expected.
@@ -55,8 +55,8 @@ impl ServerState {
         if bytes > *reply_bytes {
             return Err(reply_too_large(*reply_bytes));
         }
-        let counted = self.shared.unread_replies.counted_size(bytes);
-        if let Some(reservation) = self.unread_replies().reserve(counted) {
+        let counted = self.shared.memory.replies.counted_size(bytes);
+        if let Ok(reservation) = self.unread_replies().reserve(counted) {
             return Ok(reservation);
         }
         // This reply is lost, but later ones may find room.
@@ -72,10 +72,21 @@ impl ServerState {
     /// whose caller has stopped reading.
     pub(in crate::server) fn has_room_for_reply(&self) -> bool {
         let is_full = self.unread_replies().is_full();
-        if is_full {
+        // Thousands of streams may wait, and each search looks at all connections.
+        if is_full && self.shared.stall_searches.permit().is_some() {
             self.shared.connections.close_most_stalled();
         }
         !is_full
+    }
+
+    /// Refuses a batch as a whole while the unread replies exceed their limit. Small errors are sent even then, so the
+    /// refusals of thousands of single calls would add to the excess.
+    pub(in crate::server) fn check_room_for_batch(&self) -> RpcResult<()> {
+        if !self.unread_replies().is_exceeded() {
+            return Ok(());
+        }
+        self.shared.connections.close_most_stalled();
+        Err(self.unread_replies().whole().no_room().into())
     }
 
     /// Counts a reply among the unread ones even if that exceeds the limit.
@@ -85,6 +96,6 @@ impl ServerState {
 
     /// The budget for this caller's replies: the share of its address, which is a part of the server's, or all of that.
     fn unread_replies(&self) -> &Arc<Budget> {
-        self.quota.as_ref().map_or(&self.shared.unread_replies, |quota| &quota.unread_replies)
+        &self.memory(false).replies
     }
 }

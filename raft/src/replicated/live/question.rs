@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
-use traitwire::codegen::panic_error;
+use traitwire::codegen::{StreamMemory, panic_error};
 use traitwire::sync::Mutex;
 use traitwire::{Bytes, RpcError, RpcResult};
 
@@ -58,6 +58,8 @@ struct Audience {
     callers: BTreeMap<CallerName, Subscribers>,
     /// The answer that all callers have, unless it is personal.
     shared: Option<RpcResult<Bytes>>,
+    /// The room for that answer.
+    memory: StreamMemory,
     /// The state had changed this often when the last round over the callers began. `None` if one is owed.
     change_count: Option<u64>,
     /// Set if an answer depends on the time.
@@ -68,6 +70,8 @@ struct Audience {
 struct Subscribers {
     count: usize,
     answer: watch::Sender<Option<RpcResult<Bytes>>>,
+    /// The room for their answer, if it is personal.
+    memory: StreamMemory,
 }
 
 /// How far a round over the callers of a question has come.
@@ -104,29 +108,49 @@ impl Audience {
         }
         if answer.is_personal {
             self.shared = None;
-            self.callers[caller].deliver(&answer.json);
+            self.memory.release();
+            if let Some(subscribers) = self.callers.get_mut(caller) {
+                let json = keep(answer.json, &mut subscribers.memory);
+                subscribers.deliver(&json);
+            }
         } else if self.shared.as_ref() != Some(&answer.json) {
-            self.deliver_to_all(answer.json);
+            let is_answered = answer.json.is_ok();
+            let json = keep(answer.json, &mut self.memory);
+            // The next subscriber may find room, although the state is the same.
+            if is_answered && json.is_err() {
+                self.change_count = None;
+            }
+            self.deliver_to_all(json);
         }
     }
 
     fn deliver_to_all(&mut self, json: RpcResult<Bytes>) {
-        for subscribers in self.callers.values() {
+        for subscribers in self.callers.values_mut() {
+            subscribers.memory.release();
             subscribers.deliver(&json);
         }
         self.shared = Some(json);
     }
 }
 
+/// Charges an answer to `memory` in place of the one before. If there is no room, the refusal becomes the answer.
+fn keep(json: RpcResult<Bytes>, memory: &mut StreamMemory) -> RpcResult<Bytes> {
+    memory.resize(json.as_ref().map_or(0, Bytes::len))?;
+    // The copy has none of the spare room that the buffer of a long answer has.
+    json.map(|json| Bytes::copy_from_slice(&json))
+}
+
 impl Question {
+    /// A question whose answers are charged to the server of the current call.
     pub(super) fn new(key: QuestionKey) -> Self {
-        Self { key, audience: Mutex::default() }
+        Self { key, audience: Mutex::new(Audience { memory: StreamMemory::shared(), ..Audience::default() }) }
     }
 
     pub(super) fn join(&self, caller: &CallerName) -> Answers {
         let mut audience = self.audience.lock();
         let answer = watch::Sender::new(audience.shared.clone());
-        let subscribers = audience.callers.entry(caller.clone()).or_insert(Subscribers { count: 0, answer });
+        let memory = StreamMemory::of_caller();
+        let subscribers = audience.callers.entry(caller.clone()).or_insert(Subscribers { count: 0, answer, memory });
         subscribers.count += 1;
         subscribers.answer.subscribe()
     }

@@ -1,12 +1,16 @@
 //! The values in a call that may be parts of keys, and their bytes as such.
 
 use serde_json::Value;
+use traitwire::codegen::tree_bytes;
 use traitwire_raft_client::replicated::call::first_member;
 
 use crate::rows::key_encoding::{Integer, begin_text, invert, write_integer, write_text, write_uuid};
 
 /// Larger arguments are not parsed, which would take longer than a read.
 const ARGUMENT_BYTES_MAX: usize = 256 << 10;
+
+/// Nor are arguments with so many values that their tree would take more memory than this.
+const TREE_BYTES_MAX: usize = 1 << 20;
 
 /// A longer text is taken for content, and not for a part of a key. This also bounds the keys that wait for the pool.
 const TEXT_BYTES_MAX: usize = 1 << 10;
@@ -47,7 +51,7 @@ pub(super) enum Step {
 
 /// A call as one object, with its arguments and its caller. `None` if the arguments are too large, or not JSON.
 pub(super) fn parse(call: Call<'_>) -> Option<Value> {
-    if call.arguments.len() > ARGUMENT_BYTES_MAX {
+    if call.arguments.len() > ARGUMENT_BYTES_MAX || tree_bytes(call.arguments) > TREE_BYTES_MAX {
         return None;
     }
     let arguments: Value = serde_json::from_str(call.arguments).ok()?;

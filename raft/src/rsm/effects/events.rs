@@ -13,7 +13,7 @@ pub const EVENT_BYTES_MAX: usize = 4 << 20;
 
 /// How many items a subscriber takes at a time, and after how many bytes it takes no more.
 const PAGE_ITEMS: usize = 64;
-const PAGE_BYTES: usize = 64 << 10;
+const PAGE_BYTES: usize = 16 << 10;
 
 /// The latest events of all streams.
 #[derive(Clone, Default)]
@@ -73,10 +73,11 @@ impl Events {
         let mut page = Vec::new();
         let mut page_bytes = 0;
         for (item_revision, _date_ms, item) in log.since(revision.saturating_add(1)).take(PAGE_ITEMS) {
-            if page_bytes >= PAGE_BYTES {
+            page_bytes += item.len();
+            // A subscriber holds the rest of its page while it does not read, so a large item is alone on one.
+            if page_bytes > PAGE_BYTES && !page.is_empty() {
                 break;
             }
-            page_bytes += item.len();
             page.push((item_revision, Bytes::copy_from_slice(item.as_bytes())));
         }
         Ok(page)

@@ -6,16 +6,22 @@
 use serde_json::Value;
 use serde_json::value::RawValue;
 use traitwire::RpcError;
+use traitwire::codegen::tree_bytes;
 use traitwire::log::Excerpt;
 
 use crate::reflect::json::quoted;
+
+/// JSON whose tree would take more memory than this is read only as a text. No key of a table has so many parts.
+const TREE_BYTES_MAX: usize = 8 << 20;
 
 /// The JSON that a typed key may stand for: itself if it is JSON, and then itself as a text.
 ///
 /// A text in quotes has one reading only. Else the JSON of the key `q` would also name the key `"q"`.
 pub(super) fn readings(typed: &str) -> Vec<String> {
     let mut readings = Vec::new();
-    if let Ok(json) = serde_json::from_str::<&RawValue>(typed) {
+    if tree_bytes(typed) <= TREE_BYTES_MAX
+        && let Ok(json) = serde_json::from_str::<&RawValue>(typed)
+    {
         readings.push(without_spaces(json.get()));
         if json.get().starts_with('"') {
             return readings;

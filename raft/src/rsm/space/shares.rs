@@ -23,6 +23,16 @@ const PEER_BODY_BYTES_MIN: usize = 16 << 20;
 const UNREAD_PART: u64 = 4;
 const HTTP2_PART: u64 = 8;
 
+/// The decoded arguments of one call take at most this part of the memory, and those of all calls twice as much. A
+/// check of arguments may hold them up to three times.
+const DECODED_PART: u64 = 24;
+
+/// What open streams keep takes at most this part of the memory.
+const STREAMS_PART: u64 = 12;
+
+/// A node runs one call at a time for this much of its memory. A small command that waits for a leader takes a sixth.
+const MEMORY_PER_CALL: u64 = 32 << 10;
+
 /// A node serves one stream for this much of its memory: 2,048 streams with 512 MiB.
 const MEMORY_PER_STREAM: u64 = 256 << 10;
 
@@ -79,6 +89,9 @@ pub(crate) fn server_limits(memory: Option<u64>) -> Limits {
         .total_peer_body_bytes(usual.total_peer_body_bytes.min(peer_body_bytes))
         .unread_reply_bytes(usual.unread_reply_bytes.min(divided(flexible, UNREAD_PART)))
         .http2_request_bytes(usual.http2_request_bytes.min(divided(flexible, HTTP2_PART)))
+        .decoded_bytes(usual.decoded_bytes.min(divided(memory, DECODED_PART)))
+        .total_stream_bytes(usual.total_stream_bytes.min(divided(memory, STREAMS_PART)))
+        .concurrent_calls(usual.concurrent_calls.min(divided(memory, MEMORY_PER_CALL)))
         .streams(usual.streams.min(divided(memory, MEMORY_PER_STREAM)))
         .connections(usual.connections.min(divided(memory, MEMORY_PER_CONNECTION)))
 }
@@ -116,12 +129,12 @@ mod tests {
 
     #[test]
     fn calls_in_flight_take_less_on_a_small_node() {
-        // Bodies, those of peers, unread replies, requests of HTTP/2, and uncommitted entries.
-        for (memory_mib, expected_mib, streams, connections) in [
-            (Some(192), [12, 16, 21, 10, 12], 768, 1_024),
-            (Some(512), [32, 32, 64, 32, 32], 2_048, 2_730),
-            (Some(4_096), [64, 32, 96, 96, 64], 4_096, 4_608),
-            (None, [64, 32, 96, 96, 64], 4_096, 4_608),
+        // Bodies, those of peers, unread replies, requests of HTTP/2, uncommitted entries, decoded arguments, streams.
+        for (memory_mib, expected_mib, streams, connections, calls) in [
+            (Some(192), [12, 16, 21, 10, 12, 8, 16], 768, 1_024, 6_144),
+            (Some(512), [32, 32, 64, 32, 32, 21, 42], 2_048, 2_730, 16_384),
+            (Some(4_096), [64, 32, 96, 96, 64, 128, 128], 4_096, 4_608, 16_384),
+            (None, [64, 32, 96, 96, 64, 128, 128], 4_096, 4_608, 16_384),
         ] {
             let memory = memory_mib.map(|mib| mib * MIB);
             let it = server_limits(memory);
@@ -132,9 +145,12 @@ mod tests {
                 it.unread_reply_bytes,
                 it.http2_request_bytes,
                 uncommitted,
+                it.decoded_bytes,
+                it.total_stream_bytes,
             ];
             assert_eq!(bytes.map(|bytes| bytes >> 20), expected_mib, "{memory_mib:?}");
             assert_eq!((it.streams, it.connections), (streams, connections), "{memory_mib:?}");
+            assert_eq!(it.concurrent_calls, calls, "{memory_mib:?}");
         }
     }
 

@@ -17,7 +17,7 @@ use super::lab::{DivisionError, LAB_SERVICE, Lab, LabStub, Running, delimited, e
 use crate::common::soon;
 
 pub(super) fn gzip(bytes: &[u8]) -> Vec<u8> {
-    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
     encoder.write_all(bytes).and_then(|()| encoder.finish()).unwrap()
 }
 

@@ -12,7 +12,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 use traitwire::stream::StreamExt;
 use traitwire::{CallOptions, Code, RpcClient, RpcError, RpcResult, RpcStream};
-use traitwire_raft::replicated::{Both, Emitted, LIVE_QUERIES_MAX, LocalServer, Machine};
+use traitwire_raft::replicated::{Both, Emitted, LocalServer, Machine};
 use traitwire_raft::rsm::{ApplyContext, EVENT_BYTES_MAX, RsmConfig, RsmHandle};
 use traitwire_raft::services::rsm::{ReplyErr, Rsm as _, RsmStub, Ticket};
 use traitwire_raft::{Caller, RaftHandle};
@@ -364,16 +364,6 @@ fn live_queries_outlast_the_runtime_of_their_first_subscriber() {
         alarms.set("a", Some(0)).await.unwrap();
         assert_eq!(next(&mut rung).await, Ok(1));
     });
-}
-
-#[tokio::test(start_paused = true)]
-async fn different_live_queries_are_limited_until_their_followers_leave() {
-    let alarms = AlarmsStub::new(AlarmsServer::local(Clock::default()).client());
-    let mut followers = join_all((0..LIVE_QUERIES_MAX).map(|number| alarms.rung_live(Some(number)))).await;
-    assert!(followers.iter().all(Result::is_ok) && alarms.rung_live(Some(0)).await.is_ok());
-    assert_eq!(alarms.rung_live(None).await.err().map(|error| error.code()), Some(Code::ResourceExhausted));
-    followers.pop();
-    assert!(alarms.rung_live(None).await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]

@@ -12,7 +12,7 @@ use traitwire_schema::MethodDescriptor;
 
 use crate::error::{RpcError, RpcResult};
 use crate::jsonrpc::{self, ErrorObject, RequestId};
-use crate::server::admission::budget::{Reservation, UNCOUNTED_BYTES};
+use crate::memory::{Reservation, UNCOUNTED_BYTES};
 use crate::server::state::{ServerState, reply_too_large};
 use crate::stream::StreamSlot;
 

@@ -302,6 +302,7 @@ fn new_call(
         shares_headers: context.shares_headers,
         stream: None,
         input: context.input.clone(),
+        memory: None,
     };
     if let Some(trace) = request.traceparent.and_then(|trace| HeaderValue::from_str(&trace).ok()) {
         call.set_header(TRACEPARENT.clone(), trace);

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{FutureExt, TryFutureExt};
-use http::{HeaderValue, Response, header};
+use http::{HeaderValue, Response, StatusCode, header};
 use http_body_util::{BodyExt, Collected};
 
 use super::wire::{Protocol, Wire};
-use crate::error::{Code, RpcError, RpcResult};
+use crate::error::{Code, RpcError};
 use crate::grpc::method::GrpcMethod;
 use crate::grpc::{Mistake, Role, frame};
 use crate::log::brief;
-use crate::server::admission::budget::UNCOUNTED_BYTES;
+use crate::memory::without_spare_room;
 use crate::server::response::Rejection;
 use crate::server::state::{LARGE_ARGUMENTS_BYTES, ServerState};
 
@@ -28,7 +28,7 @@ pub(super) async fn request(
     Wire { protocol, is_json, .. }: Wire,
     is_compressed: bool,
     mut message: Bytes,
-) -> RpcResult<Bytes> {
+) -> Result<Bytes, Rejection> {
     // gRPC reports a damaged message as `internal`. In Connect without envelopes, that code would become the HTTP
     // status 500, although the mistake is the caller's.
     let damaged = if protocol == Protocol::Connect { Code::InvalidArgument } else { Code::Internal };
@@ -49,7 +49,7 @@ pub(super) async fn request(
 }
 
 /// The content of a body in gzip.
-pub(in crate::server) async fn decompress_body(state: &ServerState, body: Bytes) -> RpcResult<Bytes> {
+pub(in crate::server) async fn decompress_body(state: &ServerState, body: Bytes) -> Result<Bytes, Rejection> {
     expand(state, body, INLINE_GZIP_BYTES, Code::InvalidArgument, frame::decompress).await
 }
 
@@ -64,7 +64,7 @@ async fn expand(
     inline_bytes: usize,
     damaged: Code,
     convert: impl Fn(&[u8], usize) -> Result<Vec<u8>, Mistake> + Send + 'static,
-) -> RpcResult<Bytes> {
+) -> Result<Bytes, Rejection> {
     let limit = state.limits().body_bytes;
     if input.len() < inline_bytes {
         let converted = convert(&input, limit.min(inline_bytes));
@@ -80,25 +80,21 @@ async fn expand(
 }
 
 /// Counts the result of a conversion among the request bodies, or turns its mistake into an error.
-fn counted(state: &ServerState, damaged: Code, converted: Result<Vec<u8>, Mistake>) -> RpcResult<Bytes> {
+fn counted(state: &ServerState, damaged: Code, converted: Result<Vec<u8>, Mistake>) -> Result<Bytes, Rejection> {
     let converted = converted.map_err(|mistake| match mistake {
-        Mistake::TooLarge => RpcError::resource_exhausted(format!(
-            "the message expands to more than {} bytes, the limit of this server",
-            state.limits().body_bytes
-        )),
+        Mistake::TooLarge => {
+            let limit = state.limits().body_bytes;
+            let message = format!("the message expands to more than {limit} bytes, the limit of this server");
+            // The usual status of this code, 429, would invite a retry.
+            Rejection::new(StatusCode::PAYLOAD_TOO_LARGE, RpcError::resource_exhausted(message))
+        }
         Mistake::Invalid { is_damaged, .. } => {
             // A damaged input breaks the rules of Protobuf or gzip. Any other only does not fit the method's type.
             let code = if is_damaged { damaged } else { Code::InvalidArgument };
-            RpcError::new(code, format!("the message is invalid: {}", brief(mistake))).not_executed()
+            RpcError::new(code, format!("the message is invalid: {}", brief(mistake))).not_executed().into()
         }
     })?;
-    if converted.len() <= UNCOUNTED_BYTES {
-        return Ok(converted.into());
-    }
-    // It counts twice: in the server's budget for bodies, and in the quota of the caller's address.
-    let bodies = state.client_bodies();
-    let reservation = bodies.reserve(converted.len()).ok_or_else(|| bodies.no_room())?;
-    state.count_body(reservation.attach_to(converted.into()))
+    Ok(state.count_body(false, without_spare_room(converted).into())?)
 }
 
 /// Compresses a response with gzip, if it is JSON, Protobuf or gRPC-Web and gets smaller. Its body must be complete.

@@ -22,7 +22,7 @@ use crate::error::{RpcError, RpcResult};
 use crate::grpc::method::{GrpcMethod, Message};
 use crate::grpc::{Mistake, Role, frame, status};
 use crate::log::brief;
-use crate::server::admission::budget::without_spare_room;
+use crate::memory::without_spare_room;
 use crate::server::admission::source::RequestSource;
 use crate::server::protocols::streams::Framing;
 use crate::server::response::{self, Rejection};

@@ -10,6 +10,9 @@ use crate::error::{RpcError, RpcResult};
 use crate::server::admission::content::{CONNECT_JSON, JSON_LINES, list_items, media_type};
 use crate::stream::StreamItem;
 
+/// What any encoding puts around an item and its id, at most.
+const FRAMING_BYTES: usize = 32;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::server) enum Encoding {
     /// Server-sent events, for browsers and `curl` (HTML, "Server-sent events").
@@ -62,6 +65,8 @@ impl Encoding {
 
     /// Writes an item. One without JSON only reports progress, by its id.
     pub(super) fn write_item(self, out: &mut Vec<u8>, StreamItem { id, json }: &StreamItem) {
+        // Otherwise the few bytes after a large item would double the buffer.
+        out.reserve(json.as_ref().map_or(0, Bytes::len) + id.as_ref().map_or(0, String::len) + FRAMING_BYTES);
         match self {
             Self::Events => {
                 // An id with a line break would end the field. Without an id, the browser keeps the one before.

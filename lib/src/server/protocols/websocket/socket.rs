@@ -9,28 +9,33 @@ use tokio::time::timeout;
 use tokio_websockets::{CloseCode, Limits, Message, ServerBuilder, WebSocketStream};
 
 use super::Disconnect;
-use super::incoming::{Incoming, SMALL_MESSAGE_BYTES};
-use crate::server::admission::budget::UNCOUNTED_BYTES;
+use super::incoming::Incoming;
+use crate::memory::UNCOUNTED_BYTES;
 use crate::server::state::ServerState;
 
 /// How long a caller may take to confirm that the connection is closed.
 const CLOSE_MAX: Duration = Duration::from_millis(500);
 
 pub(super) struct Socket {
-    inner: WebSocketStream<Incoming>,
+    /// `None` only while it is replaced.
+    inner: Option<WebSocketStream<Incoming>>,
     state: ServerState,
     /// The bytes queued since the last complete flush.
     unsent_bytes: usize,
 }
 
 impl Socket {
-    pub(super) fn new(socket: Incoming, state: ServerState, is_stub: bool) -> Self {
-        let limit = state.limits().body_bytes;
-        // A stub joins small calls into one message without knowing the limit, so even a low limit must admit that.
-        let limit = if is_stub { limit.max(SMALL_MESSAGE_BYTES) } else { limit };
-        let limits = Limits::default().max_payload_len(Some(limit));
-        let inner = ServerBuilder::new().limits(limits).serve(socket);
-        Self { inner, state, unsent_bytes: 0 }
+    pub(super) fn new(socket: Incoming, state: ServerState) -> Self {
+        Self { inner: Some(read_messages(socket)), state, unsent_bytes: 0 }
+    }
+
+    fn inner(&mut self) -> &mut WebSocketStream<Incoming> {
+        self.inner.as_mut().expect("it is put back at once")
+    }
+
+    /// Replaces the library's side of the connection, which must have nothing left to write. What it has read is lost.
+    fn renew(&mut self) {
+        self.inner = self.inner.take().map(|inner| read_messages(inner.into_inner()));
     }
 
     /// The bytes that the caller may not have read yet.
@@ -46,7 +51,7 @@ impl Socket {
     /// Queues a message of this size, and flushes as much as the system takes.
     fn start_send(&mut self, bytes: usize, message: Message) -> Result<(), Disconnect> {
         self.unsent_bytes += bytes;
-        self.inner.start_send_unpin(message)?;
+        self.inner().start_send_unpin(message)?;
         // What the system does not take now leaves when the caller reads.
         match self.poll_sent(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(sent) => sent,
@@ -68,13 +73,13 @@ impl Socket {
 
     /// Whether any bytes have arrived since the last call. A large message may take long to be complete.
     pub(super) fn take_has_received(&mut self) -> bool {
-        std::mem::take(&mut self.inner.get_mut().has_received)
+        std::mem::take(&mut self.inner().get_mut().has_received)
     }
 
     /// Waits until all output has been flushed.
     pub(super) fn poll_sent(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Disconnect>> {
         if self.unsent_bytes > 0 {
-            ready!(self.inner.poll_flush_unpin(context))?;
+            ready!(self.inner().poll_flush_unpin(context))?;
             self.unsent_bytes = 0;
         }
         Poll::Ready(Ok(()))
@@ -84,20 +89,26 @@ impl Socket {
     /// the server.
     pub(super) fn poll_message(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Message>, Disconnect>> {
         ready!(self.poll_sent(context))?;
-        let message = ready!(self.inner.poll_next_unpin(context)).transpose()?;
-        match &message {
-            // `Incoming` counts the bytes of the unfinished message, and must be told where a message ends.
-            Some(message) if message.is_text() || message.is_binary() => self.inner.get_mut().end_message(),
-            // A ping, a pong or a close may arrive between the frames of a text or binary message, and does not end it.
-            Some(message) => {
-                self.inner.get_mut().end_control_message(message.as_payload().len());
-                // The library has queued a pong, which must leave before more is read. Any count above 0 makes
-                // `poll_sent` flush it.
-                if message.is_ping() {
-                    self.unsent_bytes += 1;
-                }
+        let message = match ready!(self.inner().poll_next_unpin(context)).transpose() {
+            Ok(message) => message,
+            Err(error) => {
+                let Some(refusal) = self.inner().get_mut().take_refusal() else {
+                    return Poll::Ready(Err(error.into()));
+                };
+                // After an error of its socket, the library would not send the reason.
+                self.renew();
+                return Poll::Ready(Err(refusal));
             }
-            None => {}
+        };
+        let is_data = message.as_ref().is_some_and(|message| message.is_text() || message.is_binary());
+        // The library would keep the buffer of its largest frame for as long as the connection lasts.
+        if is_data && self.inner().get_mut().end_message() {
+            self.renew();
+        }
+        // The library has queued a pong, which must leave before more is read. Any count above 0 makes `poll_sent`
+        // flush it.
+        if message.as_ref().is_some_and(Message::is_ping) {
+            self.unsent_bytes += 1;
         }
         Poll::Ready(Ok(message))
     }
@@ -105,13 +116,18 @@ impl Socket {
     /// Answers the caller who has closed the connection, or tells it what was wrong.
     pub(super) async fn finish(&mut self) {
         // The caller may be gone already.
-        let _ = timeout(CLOSE_MAX, self.inner.close()).await;
+        let _ = timeout(CLOSE_MAX, self.inner().close()).await;
     }
 
     /// Flushes all output and closes the connection.
     pub(super) async fn close(&mut self, code: CloseCode, reason: &str) {
         // The caller may be gone already.
-        let _ = self.inner.send(Message::close(Some(code), reason)).await;
+        let _ = self.inner().send(Message::close(Some(code), reason)).await;
         self.finish().await;
     }
+}
+
+/// Speaks the protocol on a socket, which limits the size of messages itself.
+fn read_messages(socket: Incoming) -> WebSocketStream<Incoming> {
+    ServerBuilder::new().limits(Limits::unlimited()).serve(socket)
 }

@@ -1,7 +1,8 @@
 //! The streams of a connection.
 
 use std::collections::{HashMap, HashSet};
-use std::future::pending;
+use std::future::poll_fn;
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use futures_util::stream::{AbortHandle, SelectAll, abortable, unfold};
@@ -12,6 +13,7 @@ use traitwire_schema::MethodDescriptor;
 
 use crate::error::{RpcError, RpcResult};
 use crate::jsonrpc::ErrorObject;
+use crate::server::protocols::streams::room::{ItemRoom, Room};
 use crate::server::state::{ServerState, StreamPermit, shutting_down};
 use crate::stream::{Items, StreamItem};
 
@@ -24,6 +26,7 @@ pub(super) struct Subscriptions {
     begun: u64,
     open: HashMap<u64, Open>,
     notifications: SelectAll<Notifications>,
+    room: ItemRoom,
 }
 
 /// An open subscription. Its place is free for another one as soon as this is dropped, which is before the client can
@@ -48,7 +51,7 @@ enum Content {
 
 impl Subscriptions {
     pub(super) fn new(state: ServerState) -> Self {
-        Self { state, begun: 0, open: HashMap::new(), notifications: SelectAll::new() }
+        Self { state, begun: 0, open: HashMap::new(), notifications: SelectAll::new(), room: ItemRoom::default() }
     }
 
     /// Adds a stream, and returns its id.
@@ -75,13 +78,39 @@ impl Subscriptions {
         true
     }
 
-    /// The next item or end of a subscription. Without subscriptions, it never completes.
-    pub(super) async fn next(&mut self) -> Notification {
-        let Some(notification) = self.notifications.next().await else { return pending().await };
-        if let Content::End(_) = notification.content {
-            self.open.remove(&notification.subscription);
+    /// The next item or end of a subscription, as a text that counts among the unread replies. Without subscriptions,
+    /// it never completes.
+    pub(super) async fn next(&mut self) -> Bytes {
+        poll_fn(|context| self.poll_next(context)).await
+    }
+
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Bytes> {
+        if self.notifications.is_empty() {
+            return Poll::Pending;
         }
-        notification
+        let began = ready!(self.state.stream_pace().poll_turn(context));
+        let room = self.room.poll(&self.state, context);
+        if room == Room::Awaited {
+            return Poll::Pending;
+        }
+        let text = match self.notifications.poll_next_unpin(context) {
+            Poll::Ready(Some(notification)) => Poll::Ready(self.write(notification, room)),
+            Poll::Ready(None) | Poll::Pending => Poll::Pending,
+        };
+        self.state.stream_pace().end_turn(began);
+        text
+    }
+
+    /// The text of a notification. If there is no room for that, the subscription ends, and the text says so instead.
+    fn write(&mut self, notification: Notification, room: Room) -> Bytes {
+        let Notification { method, subscription, .. } = notification;
+        if let Content::End(_) = notification.content {
+            self.open.remove(&subscription);
+        }
+        self.room.count(&self.state, notification.into_json(), room).unwrap_or_else(|error| {
+            self.cancel(subscription);
+            Notification { method, subscription, content: Content::End(Some(error)) }.into_json().into()
+        })
     }
 
     /// Ends all subscriptions, because the server is shutting down.
@@ -111,7 +140,7 @@ fn until_the_end(items: Items) -> impl Stream<Item = Content> + Send {
 
 impl Notification {
     /// The text of the JSON-RPC notification.
-    pub(super) fn into_json(self) -> Bytes {
+    pub(super) fn into_json(self) -> Vec<u8> {
         let Self { method, subscription, content } = self;
         let head = format!(r#"{{"jsonrpc":"2.0","method":"{method}","params":{{"subscription":{subscription}"#);
         let mut text = head.into_bytes();
@@ -121,6 +150,8 @@ impl Notification {
                     text.extend_from_slice(format!(r#","id":{}"#, Value::from(id)).as_bytes());
                 }
                 if let Some(json) = json {
+                    // Otherwise the braces after a large item would double the buffer.
+                    text.reserve(json.len() + r#","result":}}"#.len());
                     text.extend_from_slice(br#","result":"#);
                     text.extend_from_slice(&json);
                 }
@@ -131,7 +162,7 @@ impl Notification {
             }
         }
         text.extend_from_slice(b"}}");
-        text.into()
+        text
     }
 }
 
@@ -145,16 +176,16 @@ pub(super) enum Cancelled {
 
 impl Cancelled {
     pub(super) fn read(params: &str) -> Option<Self> {
+        // An untagged enum would buffer the parameters, at many times their size.
         #[derive(Deserialize)]
-        #[serde(untagged)]
-        enum Params {
-            ByPosition([u64; 1]),
-            ByName { subscription: u64 },
-            Calls { calls: HashSet<u64> },
+        struct ByName {
+            subscription: Option<u64>,
+            calls: Option<HashSet<u64>>,
         }
-        Some(match serde_json::from_str(params).ok()? {
-            Params::ByPosition([id]) | Params::ByName { subscription: id } => Self::Subscription(id),
-            Params::Calls { calls } => Self::Calls(calls),
-        })
+        if let Ok([id]) = serde_json::from_str::<[u64; 1]>(params) {
+            return Some(Self::Subscription(id));
+        }
+        let ByName { subscription, calls } = serde_json::from_str(params).ok()?;
+        subscription.map(Self::Subscription).or(calls.map(Self::Calls))
     }
 }

@@ -1,0 +1,37 @@
+//! The owner of the memory that callers can make a server hold, by whichever protocol they call.
+//!
+//! # Invariants
+//!
+//! - Bytes that a caller causes are charged to one of the budgets of a [`Memory`], unless they are fewer than a
+//!   connection takes anyway.
+//! - The charge is a [`Reservation`], which is stored with those bytes and so ends when they are freed.
+//! - Room is reserved before the bytes are allocated, wherever their number can be known by then.
+#![cfg_attr(not(feature = "server"), allow(dead_code, reason = "only a server creates budgets"))]
+
+mod budget;
+
+use std::sync::Arc;
+
+#[cfg(feature = "server")]
+pub(crate) use self::budget::without_spare_room;
+pub(crate) use self::budget::{Budget, Holding, Reservation};
+#[cfg(feature = "server")]
+pub(crate) use self::budget::{NoRoom, UNCOUNTED_BYTES};
+
+/// The budgets that the calls of one caller draw on: those of all clients, of the peers, or of one IP address.
+#[derive(Debug)]
+pub(crate) struct Memory {
+    /// Request bodies, and what they expand to by gzip or transcoding.
+    pub(crate) bodies: Arc<Budget>,
+    /// Large messages on WebSockets that are still arriving. They are apart from the bodies, so that a message can
+    /// arrive while those are full, and each of its calls gets the refusal under its own id.
+    pub(crate) arriving_messages: Arc<Budget>,
+    /// What arguments take beside their text once they are decoded.
+    pub(crate) decoded: Arc<Budget>,
+    /// The most that one message may take of `decoded`.
+    pub(crate) decoded_bytes_max: usize,
+    /// What open streams keep: their arguments, the answers of live queries, and items that are made ahead.
+    pub(crate) streams: Arc<Budget>,
+    /// Replies and items that their callers have not read yet.
+    pub(crate) replies: Arc<Budget>,
+}

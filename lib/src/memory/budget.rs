@@ -1,0 +1,302 @@
+//! Budgets for bytes that a server holds for its callers, and reservations that return what they took.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bytes::Bytes;
+
+use crate::error::RpcError;
+
+/// A reservation of up to this many bytes may use the whole budget. Larger ones must leave a quarter of it free, so
+/// that a few large messages never lock out many small ones.
+const SMALL_BYTES: usize = 64 << 10;
+
+/// Messages of up to this size are not counted: a connection takes more memory than that anyway.
+pub(crate) const UNCOUNTED_BYTES: usize = 1 << 10;
+
+/// Shrinks the buffer of a message if much of it is unused. A message is counted by its length, so it must not hold
+/// much more memory than that.
+pub(crate) fn without_spare_room(mut message: Vec<u8>) -> Vec<u8> {
+    // Shrinking may copy. That pays for a small buffer only if it is half empty.
+    let spare_bytes_max = if message.len() <= SMALL_BYTES { message.len() } else { message.len() / 8 };
+    if message.capacity() > message.len() + spare_bytes_max + UNCOUNTED_BYTES {
+        message.shrink_to_fit();
+    }
+    message
+}
+
+/// What a budget is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Holding {
+    Bodies,
+    DecodedArguments,
+    Streams,
+    Replies,
+    #[cfg(feature = "grpc")]
+    Http2Requests,
+}
+
+/// The budget that has refused a reservation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct NoRoom {
+    holding: Holding,
+    limit: usize,
+    /// Whether it is the share of one address, and not the budget of the whole server.
+    pub(crate) is_share: bool,
+}
+
+impl From<NoRoom> for RpcError {
+    fn from(NoRoom { holding, limit, is_share }: NoRoom) -> Self {
+        let what = match holding {
+            Holding::Bodies => "request bodies",
+            Holding::DecodedArguments => "decoded arguments",
+            Holding::Streams => "arguments and items of open streams",
+            Holding::Replies => "unread replies",
+            #[cfg(feature = "grpc")]
+            Holding::Http2Requests => "open requests of HTTP/2",
+        };
+        let problem = if is_share {
+            format!("callers at this address have reached their share of the {what} of this server, {limit} bytes")
+        } else {
+            format!("the requests under way fill the {limit} bytes that this server holds for {what}")
+        };
+        Self::resource_exhausted(format!("{problem}: try again later"))
+    }
+}
+
+/// A limit on the bytes of all reservations together.
+#[derive(Debug)]
+pub(crate) struct Budget {
+    holding: Holding,
+    limit: usize,
+    /// Only a count: no other memory is published through it, so relaxed ordering is enough.
+    used: AtomicUsize,
+    /// The budget that this one is a share of. What is reserved here is reserved there, too.
+    whole: Option<Arc<Self>>,
+}
+
+/// Bytes taken from a budget. They are returned when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Reservation {
+    budget: Arc<Budget>,
+    bytes: usize,
+}
+
+impl Budget {
+    pub(crate) fn new(holding: Holding, limit: usize) -> Arc<Self> {
+        Arc::new(Self { holding, limit, used: AtomicUsize::new(0), whole: None })
+    }
+
+    /// A budget of `limit` bytes within this one.
+    pub(crate) fn share(self: &Arc<Self>, limit: usize) -> Arc<Self> {
+        Arc::new(Self { holding: self.holding, limit, used: AtomicUsize::new(0), whole: Some(Arc::clone(self)) })
+    }
+
+    /// The budget that this one is a share of, or else itself.
+    pub(crate) fn whole(self: &Arc<Self>) -> &Arc<Self> {
+        self.whole.as_ref().unwrap_or(self)
+    }
+
+    /// The refusal of this budget.
+    pub(crate) fn no_room(&self) -> NoRoom {
+        NoRoom { holding: self.holding, limit: self.limit, is_share: self.whole.is_some() }
+    }
+
+    /// The size of the budget.
+    pub(crate) fn limit(&self) -> usize {
+        self.limit
+    }
+
+    /// How many bytes are reserved.
+    pub(crate) fn used(&self) -> usize {
+        self.used.load(Ordering::Relaxed)
+    }
+
+    /// Whether the part that large reservations may use is used up, here or in the whole.
+    pub(crate) fn is_full(&self) -> bool {
+        self.used() >= self.limit_for_large() || self.whole.as_ref().is_some_and(|whole| whole.is_full())
+    }
+
+    /// Whether unchecked reservations have taken more than the limit, here or in the whole.
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.used() > self.limit || self.whole.as_ref().is_some_and(|whole| whole.is_exceeded())
+    }
+
+    /// What large reservations may use: 48 MiB of a budget of 64 MiB. See [`SMALL_BYTES`].
+    pub(crate) fn limit_for_large(&self) -> usize {
+        self.limit - self.limit / 4
+    }
+
+    /// A reservation without any bytes yet.
+    pub(crate) fn empty_reservation(self: &Arc<Self>) -> Reservation {
+        Reservation { budget: Arc::clone(self), bytes: 0 }
+    }
+
+    /// Reserves `bytes`, if there is room for them.
+    pub(crate) fn reserve(self: &Arc<Self>, bytes: usize) -> Result<Reservation, NoRoom> {
+        let mut reservation = self.empty_reservation();
+        reservation.grow(bytes)?;
+        Ok(reservation)
+    }
+
+    /// What a message of this size counts as. One that could never fit counts as half of the budget, so that a small
+    /// budget still takes it, but never two at once.
+    pub(crate) fn counted_size(&self, bytes: usize) -> usize {
+        if bytes > self.limit_for_large() { self.limit / 2 } else { bytes }
+    }
+
+    /// Reserves `bytes` even if that exceeds the limit. This is for replies that must not be withheld, such as errors,
+    /// and for those that have passed another check, such as [`Budget::is_full`].
+    pub(crate) fn reserve_unchecked(self: &Arc<Self>, bytes: usize) -> Reservation {
+        self.take_unchecked(bytes);
+        Reservation { budget: Arc::clone(self), bytes }
+    }
+
+    fn take_unchecked(&self, bytes: usize) {
+        self.used.fetch_add(bytes, Ordering::Relaxed);
+        if let Some(whole) = &self.whole {
+            whole.take_unchecked(bytes);
+        }
+    }
+
+    /// Takes `bytes` for a reservation that then has `total_bytes`. Takes nothing unless there is room both in this
+    /// budget and in the one that it is a share of.
+    fn take(&self, bytes: usize, total_bytes: usize) -> Result<(), NoRoom> {
+        // Large reservations must leave a quarter of the budget free, so that they never lock out small ones.
+        let room = if total_bytes <= SMALL_BYTES { self.limit } else { self.limit_for_large() };
+        let add = |used: usize| used.checked_add(bytes).filter(|used| *used <= room);
+        self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).map_err(|_| self.no_room())?;
+        let Some(whole) = &self.whole else { return Ok(()) };
+        let taken = whole.take(bytes, total_bytes);
+        // No reservation will own these bytes, so nothing else would return them.
+        if taken.is_err() {
+            self.used.fetch_sub(bytes, Ordering::Relaxed);
+        }
+        taken
+    }
+
+    fn give_back(&self, bytes: usize) {
+        self.used.fetch_sub(bytes, Ordering::Relaxed);
+        if let Some(whole) = &self.whole {
+            whole.give_back(bytes);
+        }
+    }
+}
+
+impl Reservation {
+    /// Reserves `more` bytes. Changes nothing if there is no room for them.
+    pub(crate) fn grow(&mut self, more: usize) -> Result<(), NoRoom> {
+        // A quarter of the budget is kept for small reservations. The total size decides whether this one is small, or
+        // a large message could take that quarter in small steps.
+        self.budget.take(more, self.bytes.saturating_add(more))?;
+        self.bytes += more;
+        Ok(())
+    }
+
+    /// Returns all bytes to the budget.
+    pub(crate) fn release(&mut self) {
+        if self.bytes > 0 {
+            self.budget.give_back(std::mem::take(&mut self.bytes));
+        }
+    }
+
+    /// The budget that the bytes are taken from.
+    pub(crate) fn budget(&self) -> &Arc<Budget> {
+        &self.budget
+    }
+
+    /// Takes over the bytes of another reservation in the same budget.
+    pub(crate) fn merge(&mut self, mut other: Self) {
+        // `other` must be empty when it is dropped, or its bytes would be returned twice.
+        self.bytes += std::mem::take(&mut other.bytes);
+    }
+
+    /// How many bytes are reserved.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Ties the reservation to `bytes`: it ends when their last part is dropped, wherever that happens.
+    pub(crate) fn attach_to(self, bytes: Bytes) -> Bytes {
+        Bytes::from_owner(ReservedBytes { bytes, _reservation: self })
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.release();
+    }
+}
+
+struct ReservedBytes {
+    bytes: Bytes,
+    _reservation: Reservation,
+}
+
+impl AsRef<[u8]> for ReservedBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn a_part_leaves_the_rest_to_others() {
+        let whole = Budget::new(Holding::Bodies, 1_000);
+        let part = whole.share(600);
+        let taken = part.reserve(500).unwrap();
+        assert!(part.reserve(200).unwrap_err().is_share, "the part is full");
+        let others = whole.reserve(450).unwrap();
+        assert!(!part.reserve(60).unwrap_err().is_share, "the whole is full");
+        assert_eq!((part.used(), whole.used()), (500, 950), "what was refused is not counted");
+        drop((taken, others));
+        assert_eq!((part.used(), whole.used()), (0, 0));
+    }
+
+    #[test]
+    fn large_reservations_leave_a_quarter_to_small_ones() {
+        let budget = Budget::new(Holding::Bodies, 1 << 20);
+        let large = budget.reserve(3 << 18).unwrap();
+        assert!(budget.reserve(SMALL_BYTES + 1).is_err(), "the last quarter is for small reservations");
+        let mut small = budget.reserve(SMALL_BYTES).unwrap();
+        assert!(small.grow(1).is_err(), "it would no longer be small");
+        let rest: Vec<_> = std::iter::from_fn(|| budget.reserve(SMALL_BYTES).ok()).collect();
+        assert_eq!((rest.len(), budget.used()), (3, 1 << 20));
+        drop((large, rest));
+        assert_eq!(budget.used(), SMALL_BYTES);
+        assert!(small.grow(1).is_ok());
+    }
+
+    #[test]
+    fn messages_that_could_never_fit_are_taken_one_at_a_time() {
+        let budget = Budget::new(Holding::Bodies, 1 << 20);
+        assert_eq!(budget.counted_size(3 << 18), 3 << 18);
+        let _small = budget.reserve(SMALL_BYTES).unwrap();
+        let counted = budget.counted_size(50 << 20);
+        let first = budget.reserve(counted).unwrap();
+        assert!(budget.reserve(counted).is_err() && budget.reserve(SMALL_BYTES).is_ok());
+        drop(first);
+        assert!(budget.reserve(counted).is_ok());
+    }
+
+    #[test]
+    fn bytes_count_until_their_last_part_is_dropped() {
+        let budget = Budget::new(Holding::Bodies, 100);
+        let bytes = budget.reserve(10).unwrap().attach_to(Bytes::from_static(b"0123456789"));
+        let part = bytes.slice(3..4);
+        drop(bytes);
+        assert_eq!(budget.used(), 10);
+        drop(part);
+        assert_eq!(budget.used(), 0);
+        let mut one = budget.reserve(40).unwrap();
+        one.merge(budget.reserve_unchecked(80));
+        assert_eq!((one.bytes(), budget.used()), (120, 120));
+        assert!(budget.reserve(usize::MAX).is_err() && one.grow(usize::MAX).is_err());
+        drop(one);
+        assert_eq!(budget.used(), 0);
+    }
+}

@@ -1,0 +1,59 @@
+//! The budgets of a server's memory, as its limits size them for clients, for peers and for each address.
+
+use std::sync::Arc;
+
+use super::limits::Limits;
+use crate::memory::{Budget, Holding, Memory};
+
+/// Messages that are still arriving on WebSockets may take this part of the room for bodies: by default 16 MiB.
+const ARRIVING_PART: usize = 4;
+
+/// A budget keeps its last quarter for small reservations. With twice the size of the largest thing that it must hold,
+/// that one still fits into the rest, and a second one can begin.
+fn room_for(total_bytes: usize, largest_bytes: usize) -> usize {
+    total_bytes.max(largest_bytes.saturating_mul(2))
+}
+
+impl Memory {
+    /// The budgets of all clients together.
+    pub(in crate::server) fn for_clients(limits: &Limits) -> Self {
+        Self::with_bodies(limits, limits.total_body_bytes)
+    }
+
+    /// The budgets of the peers. Clients cannot use up the room for their requests.
+    pub(in crate::server) fn for_peers(limits: &Limits, clients: &Self) -> Self {
+        Self {
+            streams: Arc::clone(&clients.streams),
+            replies: Arc::clone(&clients.replies),
+            ..Self::with_bodies(limits, limits.total_peer_body_bytes)
+        }
+    }
+
+    fn with_bodies(limits: &Limits, total_body_bytes: usize) -> Self {
+        let arriving_bytes = room_for(total_body_bytes / ARRIVING_PART, limits.body_bytes);
+        Self {
+            bodies: Budget::new(Holding::Bodies, room_for(total_body_bytes, limits.body_bytes)),
+            arriving_messages: Budget::new(Holding::Bodies, arriving_bytes),
+            decoded: Budget::new(Holding::DecodedArguments, room_for(0, limits.decoded_bytes)),
+            decoded_bytes_max: limits.decoded_bytes,
+            streams: Budget::new(Holding::Streams, limits.total_stream_bytes),
+            replies: Budget::new(Holding::Replies, limits.unread_reply_bytes),
+        }
+    }
+
+    /// The share of one address. What is reserved there counts in these budgets too.
+    pub(in crate::server) fn share(&self, limits: &Limits) -> Self {
+        let share = |budget: &Arc<Budget>, largest_bytes| {
+            budget.share(room_for(limits.share_of_address(budget.limit()), largest_bytes))
+        };
+        Self {
+            bodies: share(&self.bodies, limits.body_bytes),
+            arriving_messages: share(&self.arriving_messages, limits.body_bytes),
+            // This budget holds only two of the largest messages, which one address may send too.
+            decoded: Arc::clone(&self.decoded),
+            decoded_bytes_max: self.decoded_bytes_max,
+            streams: share(&self.streams, 0),
+            replies: share(&self.replies, limits.reply_bytes),
+        }
+    }
+}
