@@ -14,7 +14,7 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 TESTS_MAX=2400
 
 SHELL_SCRIPTS=(.ci/{run,steps.sh,all.sh,tools.sh,balancers,bench,browser,build-commit,callers,crates,descriptions,fuzz,grpc.sh,kubernetes,light,mcp,names,python,targets} benches/figures)
-PYTHON_SCRIPTS=(.ci/dependencies.py benches/{archive,build_time,chart,instructions,refusals,tables}.py tests/releases/{freeze,freeze_stored}.py tests/foreign/cluster/*.py tests/foreign/{names,network}/*.py tests/foreign/pods/*.py)
+PYTHON_SCRIPTS=(.ci/dependencies.py benches/{archive,build_time,chart,growth,instructions,refusals,tables}.py tests/releases/{freeze,freeze_stored}.py tests/foreign/cluster/*.py tests/foreign/{names,network}/*.py tests/foreign/pods/*.py)
 PYTHON_SCRIPTS+=(tests/foreign/{balancers,descriptions,mcp}/*.py tests/user/programs.py)
 # These are linted, but their types are not checked.
 PYTHON_TESTS=(tests/foreign/grpc tests/foreign/mcp/clients tests/foreign/client_py tests/user/test_programs.py)

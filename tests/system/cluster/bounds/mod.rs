@@ -2,6 +2,7 @@
 
 mod bursts;
 mod callers;
+mod careless;
 mod disks;
 mod full_disks;
 mod late_readers;
