@@ -208,11 +208,11 @@ fn the_limits_on_their_page_are_those_of_the_program() {
     let bodies = format!("Allow bodies of {} MiB", limits.body_bytes >> 20);
     assert!(include_str!("../../../docs/operating/balancers.md").contains(&bodies));
     for (row, limit) in [
-        ("streams", limits.streams),
-        ("connections", limits.connections),
-        ("calls at a time", limits.concurrent_calls),
-        ("request bodies", limits.body_bytes >> 20),
-        ("the log in memory", traitwire_raft_core::core::LOG_CACHE_BYTES >> 20),
+        ("a request body or a WebSocket message", limits.body_bytes >> 20),
+        ("the headers of a request", limits.header_bytes >> 10),
+        ("the calls of a batch", limits.batch_calls),
+        ("the open HTTP/2 requests of a connection", limits.http2_streams),
+        ("a reply or the replies to a batch", limits.reply_bytes >> 20),
         ("a command such as a key with its value", traitwire_raft::COMMAND_BYTES_MAX >> 20),
         ("a key", traitwire_kv::store::KEY_BYTES_MAX),
         ("a transaction", traitwire_kv::services::kv::TXN_PARTS_MAX),
@@ -220,6 +220,23 @@ fn the_limits_on_their_page_are_those_of_the_program() {
         ("the ranges of a watch", traitwire_kv::services::watch::WATCH_RANGES_MAX),
     ] {
         assert!(page.contains(&format!("| {row} | {limit} ")), "{row}: {limit}");
+    }
+    // The last column of the table of memory has the limits of the largest node, which are the defaults.
+    let (_, by_memory) = page.split_once("## Memory").unwrap();
+    let mebibytes = |bytes: usize| format!("{} MiB", bytes >> 20);
+    for (row, limit) in [
+        ("open streams", limits.streams.to_string()),
+        ("open connections", limits.connections.to_string()),
+        ("running calls", limits.concurrent_calls.to_string()),
+        ("request bodies", mebibytes(limits.total_body_bytes)),
+        ("the decoded arguments of one call", mebibytes(limits.decoded_bytes)),
+        ("what open streams keep", mebibytes(limits.total_stream_bytes)),
+        ("unread replies", mebibytes(limits.unread_reply_bytes)),
+        ("open HTTP/2 requests", mebibytes(limits.http2_request_bytes)),
+        ("the log in memory", mebibytes(traitwire_raft_core::core::LOG_CACHE_BYTES)),
+    ] {
+        let line = by_memory.lines().find(|line| line.starts_with(&format!("| {row} |")));
+        assert!(line.is_some_and(|line| line.ends_with(&format!("| {limit} |"))), "{row}: {limit}");
     }
 }
 
