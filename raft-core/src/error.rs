@@ -61,10 +61,7 @@ pub enum FatalError {
         reason: String,
     },
     /// A snapshot cannot be restored.
-    #[error(
-        "snapshot {index} cannot be restored: {error}. If the binary has changed, start the previous one: a new one \
-         must still read the old state. Otherwise bring back the file as it was written, or leave this node out"
-    )]
+    #[error("snapshot {index} cannot be restored: {error}. {}", advice_for_snapshot(error))]
     Snapshot {
         /// The last index in the snapshot.
         index: Index,
@@ -86,6 +83,16 @@ pub enum FatalError {
     /// The state machine or the code around it has panicked.
     #[error("the state machine has panicked")]
     MachinePanicked,
+}
+
+/// What an operator can do about a snapshot that cannot be restored because of this error.
+fn advice_for_snapshot(error: &io::Error) -> &'static str {
+    if error.kind() == io::ErrorKind::OutOfMemory {
+        return "Nothing is lost, but its state does not fit: start this node with more memory, or with a higher limit \
+                of its container or of `ulimit`";
+    }
+    "If the binary has changed, start the previous one: a new one must still read the old state. Otherwise bring back \
+     the file as it was written, or leave this node out"
 }
 
 /// Shows the message, because this is what users see if `main` returns the error.

@@ -130,6 +130,10 @@ pub mod tasks {
         LastFailureIsCertain,
         /// A snapshot does not hold the tasks.
         SnapshotForgetsTasks,
+        /// Tasks begin although their `then` has been filling the memory.
+        GrowthIsIgnored,
+        /// Beyond the limit, a growing task waits even if nothing else can free memory.
+        GrowthWaitsAlways,
     }
 
     crate::seeded_bugs!(TaskBug);

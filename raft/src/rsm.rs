@@ -22,6 +22,7 @@
 // The pages under docs/internals/ explain this module, and have its glossary.
 
 mod apply;
+mod backpressure;
 mod calls;
 mod checks;
 mod config;
@@ -436,6 +437,16 @@ impl DynRsm {
     /// Whether a method is paused. False while the state is being rebuilt.
     pub(crate) fn is_paused(&self, method: &str) -> bool {
         self.state_if_consistent().is_some_and(|state| state.pauses.has(method))
+    }
+
+    /// Whether a task begins no attempts for lack of memory.
+    pub(crate) fn waits_for_memory(&self, task: &machine::task::TaskType) -> bool {
+        self.leader.task_waits_for_memory(task)
+    }
+
+    /// The timers and tasks that wait for memory, as a message for the operator. `None` unless this node leads.
+    pub(crate) fn describe_waits(&self) -> Option<String> {
+        if self.raft.is_leader() { self.leader.describe_waits() } else { None }
     }
 
     /// The timer that runs next, if this node leads and that timer should have run.

@@ -90,6 +90,8 @@ pub enum MachineProblem {
     Stalled,
     /// The quota or the disk leaves room only for commands that free space.
     Space,
+    /// Timers or tasks wait, because they would fill the memory.
+    Backpressure,
     /// Timers have panicked, or have returned an error.
     FailedTimers,
     /// Tasks have failed, keep failing or pile up.

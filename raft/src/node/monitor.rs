@@ -130,6 +130,7 @@ impl Monitor {
         self.observe_disk();
         self.observe_time(now);
         self.rsm.raft().problems().set(self.id, MachineProblem::Tasks, tasks::problem(&self.rsm));
+        self.rsm.raft().problems().set(self.id, MachineProblem::Backpressure, self.rsm.describe_waits());
         // A node that has a leader is a member after all, even if a peer has refused it.
         if status.leader.is_some() {
             self.rsm.raft().problems().resolve(ProblemKind::Refused);

@@ -51,7 +51,7 @@ impl Backlog {
                 wait: Duration::from_millis(first_waiting.map_or(0, |task| now_ms.saturating_sub(task.due_ms))),
             }
         });
-        if !backlog.wait.is_zero() && rsm.is_paused(method) {
+        if !backlog.wait.is_zero() && (rsm.is_paused(method) || rsm.waits_for_memory(declared)) {
             backlog.wait = Duration::ZERO;
         }
         if let Some(failures) = &*worked.failures.lock()

@@ -51,6 +51,11 @@ pub(crate) trait TaskLog: Send + Sync {
     /// Calls `begin` if attempts of this task may begin. The state does not change meanwhile.
     fn if_allowed(&self, task: &TaskType, begin: &mut dyn FnMut());
 
+    /// How many attempts of this task may run at once.
+    fn places(&self, task: &TaskType) -> u32 {
+        task.concurrency
+    }
+
     /// Whether every member can read this call of a `then` method.
     fn is_readable(&self, call: &dyn Fn() -> String) -> bool;
 
@@ -186,7 +191,7 @@ impl Dispatcher<'_> {
     fn begin_attempts_of(&mut self, method: usize, now_ms: u64) -> Duration {
         let declared = &self.worker.tasks()[method].declared;
         let load = &self.loads[method];
-        let room = load.room(declared.concurrency);
+        let room = load.room(self.log.places(declared));
         let effects = self.log.effects();
         let name = declared.method.name;
         let pending = effects.read_tasks(|tasks| tasks.of_method(name).map_or(0, |own| own.pending().len()));

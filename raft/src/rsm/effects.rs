@@ -12,6 +12,7 @@ mod saved;
 mod tasks;
 mod timers;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
@@ -32,8 +33,8 @@ pub(super) use self::saved::{EffectsHeader, RecordReader};
 pub(crate) use self::tasks::{EndedAttempt, StoredTask, TaskNumber, TaskState, Tasks};
 pub use self::timers::TIMERS_MAX;
 pub(super) use self::timers::Timers;
-use self::timers::UnrunnableTimers;
 pub(crate) use self::timers::{OverdueTimer, Queue, Timer};
+use self::timers::{UnrunnableTimers, method_of};
 use super::InvalidInput;
 use super::machine::context::{ApplyContext, Effect};
 use super::machine::task_id::TakenIds;
@@ -231,7 +232,13 @@ impl Effects {
         self.0.timers.lock().queue(Queue::Failed).len()
     }
 
+    /// The first timers that are due at this log time, up to `limit`, in the order in which they run.
+    pub(super) fn due_timers(&self, now_ms: u64, limit: usize) -> Vec<Arc<Timer>> {
+        self.0.timers.lock().due(now_ms, limit)
+    }
+
     /// How many timers are due at this log time, up to `limit`.
+    #[cfg(feature = "cli")]
     pub(super) fn count_due(&self, now_ms: u64, limit: usize) -> usize {
         self.0.timers.lock().count_due(now_ms, limit)
     }
@@ -338,6 +345,12 @@ impl Effects {
         self.0.timers.lock().bytes_of(method)
     }
 
+    /// About how much memory the timers or the tasks of one method take, including the failed ones.
+    pub(super) fn pending_bytes_of(&self, method: &str) -> u64 {
+        let timers = self.0.timers.lock();
+        timers.bytes_of(method) + timers.tasks.of_method(method).map_or(0, |tasks| tasks.bytes)
+    }
+
     /// Changes when a task may have become due other than by the passing of real time.
     pub(super) fn due_tasks(&self) -> watch::Receiver<()> {
         self.0.due_tasks.subscribe()
@@ -347,6 +360,19 @@ impl Effects {
         // This fails at once where no dispatcher runs, as on a follower.
         let _ = self.0.due_tasks.send(());
     }
+}
+
+/// The methods of the timers that these effects set, and of the tasks that they start.
+pub(super) fn scheduled_methods(effects: &[Effect]) -> BTreeSet<String> {
+    let mut methods = BTreeSet::new();
+    for effect in effects {
+        if let Effect::Set { call, .. } | Effect::SetDate { call, .. } | Effect::Start { call, .. } = effect
+            && !methods.contains(method_of(call))
+        {
+            methods.insert(method_of(call).to_owned());
+        }
+    }
+    methods
 }
 
 /// Publishes a value, and wakes the receivers only if it is new.

@@ -8,10 +8,12 @@
 //! | `release` | names the binaries in force |
 //! | `timers` | lets due timers run |
 //! | `tasks` | runs the tasks, and writes their outcomes |
+//! | `backpressure` | makes timers and tasks wait while they would fill the memory |
 //! | `expiry` | frees stored replies and idempotency keys |
 //! | `limits` | says how much memory those and the timers may take |
 //! | `handover` | finds a node that should lead instead |
 
+mod backpressure;
 mod begin;
 mod checks;
 mod expiry;
@@ -64,6 +66,9 @@ pub(super) struct LeaderTasks {
     ready_term: Watermark,
     /// Held while the first entry of a new cluster is written, so that concurrent commands cause only one.
     beginning: tokio::sync::Mutex<()>,
+    /// Held while an operator's pause is written, and while the leader acts on the pauses that it knows. So it never
+    /// replaces or ends a pause of an operator.
+    pub(super) changing_pauses: tokio::sync::Mutex<()>,
 }
 
 impl LeaderTasks {
@@ -85,6 +90,7 @@ impl LeaderTasks {
             worker,
             ready_term: Watermark::default(),
             beginning: tokio::sync::Mutex::default(),
+            changing_pauses: tokio::sync::Mutex::default(),
         }
     }
 

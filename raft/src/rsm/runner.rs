@@ -3,12 +3,13 @@
 //! A node, the local server, recorded histories and `check` all use this, so a test meets what a node does. They supply
 //! the time, and keep the results.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::panic::resume_unwind;
 
 use traitwire_raft_client::replicated::call::is_error;
 
-use super::effects::{Effects, Queue, Timer};
+use super::effects::{Effects, Queue, Timer, scheduled_methods};
 use super::legacy::rules::ReplayRules;
 use super::machine::context::ApplyContext;
 use super::machine::digest::Digest;
@@ -136,6 +137,8 @@ pub(crate) struct Runner {
     pub(crate) copied_bytes: Option<usize>,
     /// Whether the last method has set or cancelled a timer, or has emitted an event.
     pub(in crate::rsm) had_effects: bool,
+    /// The methods of the timers and tasks that the last timer has set or started.
+    pub(in crate::rsm) successors: BTreeSet<String>,
 }
 
 impl Runner {
@@ -165,6 +168,9 @@ impl Runner {
             result = Err(Box::new("a table cannot be read"));
         }
         self.copied_bytes = meter.copied_bytes.or(self.copied_bytes);
+        if let Step::Timer(_) = step {
+            self.successors = cx.read_effects(scheduled_methods);
+        }
         self.had_effects = matches!(result, Ok(Ok(_))) && self.effects.carry_out(cx);
         if let Step::Timer(timer) = step
             && matches!(&result, Ok(Ok(reply)) if reply.is_error())

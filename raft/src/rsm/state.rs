@@ -7,6 +7,7 @@ mod decisions;
 pub(super) mod dropped;
 pub(super) mod dyn_machine;
 pub(super) mod footprints;
+mod growth;
 pub(super) mod halt;
 pub(super) mod header;
 pub(super) mod limits;
@@ -50,6 +51,7 @@ use self::sessions::{NewSession, SessionNames, Sessions};
 use self::snapshot::RestoredSnapshot;
 use self::upcoming::Planned;
 use self::upgrades::FailedUpgrade;
+use super::backpressure::Backpressure;
 use super::checks::tracker::DigestTracker;
 use super::effects::Effects;
 use super::guard::Guard;
@@ -144,6 +146,7 @@ pub(super) struct StateHandles {
     pub(super) effects: Effects,
     pub(super) commands: KnownCommands,
     pub(super) footprints: Footprints,
+    pub(super) backpressure: Backpressure,
     pub(super) session_names: SessionNames,
     pub(super) tables: Arc<Tables>,
     pub(super) freeze_time: FreezeTime,
@@ -209,6 +212,7 @@ impl AppliedState {
             effects: Effects::default(),
             commands: KnownCommands::default(),
             footprints: Footprints::default(),
+            backpressure: Backpressure::default(),
             session_names: dedup.sessions.names(),
             tables: Tables::new(rows),
             freeze_time: FreezeTime::default(),

@@ -14,6 +14,7 @@ use super::guard::release::Release;
 use super::guard::standing::{Readiness, Standing};
 use super::idempotency::KeyUsage;
 use super::machine::version::Versions;
+use super::state::pauses::Pauses;
 use super::state::upgrades::FailedUpgrade;
 use crate::services::backup::LogCalendar;
 use crate::services::raft::{Index, MarkDigests, MemoryLimits};
@@ -61,6 +62,7 @@ pub(super) struct StateSummary {
     /// Whether the state may differ from the initial one.
     pub(super) is_used: bool,
     pub(super) failed_upgrade: Option<FailedUpgrade>,
+    pub(super) pauses: Arc<Pauses>,
     /// The size of the replies that sessions keep.
     pub(super) reply_bytes: u64,
     pub(super) keys: KeyUsage,

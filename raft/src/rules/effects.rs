@@ -34,3 +34,14 @@ pub(crate) fn error_of_failed_task(error: RpcError) -> RpcError {
 pub(crate) fn stream_continues_after(received: u64) -> u64 {
     if EffectBug::EventIsRepeated.is_seeded() { received.saturating_sub(1) } else { received }
 }
+
+/// Beyond the limit of timers and tasks, a method that has been adding to them is held back.
+pub(crate) fn stage_is_growing(has_grown: bool) -> bool {
+    has_grown && !TaskBug::GrowthIsIgnored.is_seeded()
+}
+
+/// It waits only while the methods after it have work to do. Otherwise nothing would free memory, and it would never
+/// run again.
+pub(crate) fn stage_waits_for_successors(are_successors_busy: bool) -> bool {
+    are_successors_busy || TaskBug::GrowthWaitsAlways.is_seeded()
+}

@@ -1,5 +1,7 @@
 //! What the applier tells the other tasks and the operator about its state.
 
+use std::sync::Arc;
+
 use super::Applier;
 use crate::rsm::checks::tracker::CheckState;
 use crate::rsm::state::AppliedState;
@@ -51,6 +53,7 @@ impl Applier {
         let difference = state.guard.problem(is_on_trial, self.snapshotter.newest_index());
         problems.set(self.raft.id(), MachineProblem::ConsistencyCheck, difference);
         problems.set(self.raft.id(), MachineProblem::Paused, state.pauses.describe());
+        self.status.summary().state.pauses = Arc::new(state.pauses.clone());
         // After a rollback, or with a corrected release, this node has no problem any more.
         let failed = state.failed_upgrade.as_ref().filter(|failed| failed.has_binary(self.status.binary));
         problems.set(self.raft.id(), MachineProblem::FailedUpgrade, failed.map(|failed| failed.describe()));

@@ -362,12 +362,12 @@ pub(crate) fn inspect_state<T>(
 ) -> io::Result<T> {
     let header = SnapshotHeader::read(&mut *snapshot)?;
     let tables_header = header.tables_header();
-    let SnapshotBody { mut plain, mut rows } = header.split(snapshot)?;
+    let ((), SnapshotBody { mut plain, mut rows }) =
+        header.split(snapshot, &mut |records| header.effects.skip(records))?;
     let store = RowStore::new(Backend::Memory);
     // No checkpoint will refer to this temporary store, so the index of the snapshot does not matter.
     store.restore(0, &tables_header, &mut rows)?;
-    // The timers, the events and the idempotency keys precede the state machine's bytes.
-    header.effects.skip(&mut plain)?;
+    // The idempotency keys precede the state machine's bytes.
     header.skip_keys(&mut plain)?;
     // Within this call, each table that `inspect` deserializes finds its rows in `store`.
     serde_context::restore(&store, &tables_header, || inspect(&mut plain))

@@ -4,7 +4,7 @@ use traitwire::log::Excerpt;
 
 use crate::rsm::DynRsm;
 use crate::rsm::log::decision::{Decision, MethodNames};
-use crate::rsm::state::pauses::ALL_METHODS;
+use crate::rsm::state::pauses::{ALL_METHODS, HELD_FOR_MEMORY};
 use crate::services::rsm::{PauseArgs, ReplyErr};
 
 /// Every refusal and every snapshot has the reason of a pause.
@@ -17,6 +17,9 @@ impl DynRsm {
         if reason.as_ref().is_some_and(|reason| reason.len() > REASON_BYTES_MAX || reason.contains(char::is_control)) {
             return Err(ReplyErr::Invalid(format!("a reason is one line of at most {REASON_BYTES_MAX} bytes")));
         }
+        if reason.as_deref() == Some(HELD_FOR_MEMORY) {
+            return Err(ReplyErr::Invalid("that reason marks the leader's own pauses: give another".to_owned()));
+        }
         self.wait_until_begun().await?;
         self.confirm_read().await?;
         // A release that had a method may have paused it.
@@ -25,7 +28,9 @@ impl DynRsm {
         let methods = select(known, method).map_err(ReplyErr::Invalid)?;
         let names = Vec::from_iter(methods.keys().map(String::as_str)).join(", ");
         let decision = Decision::Hold { methods, reason: reason.clone(), by: by.clone(), spares_timers: false };
+        let changing_pauses = self.leader.changing_pauses.lock().await;
         self.leader.decide_on_request(decision).await?;
+        drop(changing_pauses);
         match reason {
             Some(reason) => tracing::info!(methods = names, reason, by, "an operator has paused methods"),
             None => tracing::info!(methods = names, by, "an operator has resumed methods"),

@@ -26,6 +26,14 @@ use crate::services::raft::Index;
 /// About how much of the items is encoded at once.
 const PIECE_BYTES: usize = 64 << 10;
 
+/// Timers and tasks of this size are dropped before a restore reads those that replace them.
+const KEPT_DURING_RESTORE_BYTES_MAX: u64 = 1 << 20;
+
+/// After each step of this size, a restore makes sure that it could still allocate that much. An ordinary allocation
+/// that fails aborts the process, without a word on what to do.
+const MEMORY_CHECK_STEP_BYTES: u64 = 1 << 20;
+const MEMORY_CHECK_BYTES: usize = 4 << 20;
+
 /// How many records of each kind follow the header of a snapshot.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(in crate::rsm) struct EffectsHeader {
@@ -104,6 +112,14 @@ impl Effects {
         (header, RecordReader::new(timer_records.chain(task_records).chain(event_records)))
     }
 
+    /// Drops the timers and tasks if they are large, so that the node never holds those of two states. A few stay, and
+    /// `status` keeps showing them.
+    pub(in crate::rsm) fn make_room_for_restore(&self) {
+        if self.timer_bytes() >= KEPT_DURING_RESTORE_BYTES_MAX {
+            drop(self.change_timers(std::mem::take));
+        }
+    }
+
     /// Replaces all timers and events by those of the snapshot at `index`, and wakes the subscribers.
     pub(in crate::rsm) fn restore(&self, saved: SavedEffects, index: Index) {
         // Freeing many timers takes time, so the old ones stay until this function returns, outside the lock.
@@ -146,10 +162,16 @@ impl EffectsHeader {
     /// Reads the timers and events that this header counts, from the records that follow it.
     pub(in crate::rsm) fn read(&self, snapshot: &mut dyn Read) -> io::Result<SavedEffects> {
         let mut timers = Timers::default();
+        let mut checked_bytes = 0;
         self.read_calls(snapshot, &mut |saved| {
             match saved {
                 SavedCall::Timer { queue, due_ms, key, call } => timers.set(&key, queue, due_ms, &call),
                 SavedCall::Task(task) => timers.tasks.insert(task),
+            }
+            let bytes = timers.bytes() + timers.tasks.bytes();
+            if bytes >= checked_bytes + MEMORY_CHECK_STEP_BYTES {
+                checked_bytes = bytes;
+                check_free_memory()?;
             }
             Ok(())
         })?;
@@ -236,6 +258,14 @@ impl EffectsHeader {
         ];
         counts.into_iter().flat_map(|(queue, count)| (0..count).map(move |_| queue))
     }
+}
+
+fn check_free_memory() -> io::Result<()> {
+    let mut probe = Vec::<u8>::new();
+    probe.try_reserve_exact(MEMORY_CHECK_BYTES)?;
+    // The compiler may otherwise leave out an allocation that nothing uses.
+    std::hint::black_box(&probe);
+    Ok(())
 }
 
 fn is_zero(count: &u64) -> bool {

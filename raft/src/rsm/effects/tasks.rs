@@ -82,7 +82,7 @@ impl StoredTask {
         format!(r#"{{"{method}":{{"outcome":{outcome}{comma}{members}}}"#)
     }
 
-    fn bytes(&self) -> u64 {
+    pub(in crate::rsm) fn bytes(&self) -> u64 {
         let error_bytes = self.error.as_ref().map_or(0, String::len);
         // The id is also a key of a map.
         OVERHEAD_BYTES + (2 * self.id.len() + self.call.len() + error_bytes) as u64
@@ -99,6 +99,8 @@ pub(crate) struct MethodTasks {
     pub(crate) troubled: u64,
     /// The error of a task that is counted in one of those two, or was.
     pub(crate) last_error: String,
+    /// The size of all of them.
+    pub(super) bytes: u64,
 }
 
 impl MethodTasks {
@@ -119,7 +121,9 @@ pub(crate) struct Tasks {
 
 impl Tasks {
     /// Adds a task whose id is free. Its first attempt is due at once.
-    pub(super) fn start(&mut self, id: String, call: String, revision: Index, now_ms: u64) {
+    pub(super) fn start(&mut self, id: String, mut call: String, revision: Index, now_ms: u64) {
+        // It was written piece by piece, and may take twice the memory that is counted for it.
+        call.shrink_to_fit();
         // In a rerun, several timers may share a revision. So the place follows from the tasks, and not from the call.
         let last = TaskNumber { revision, place: u32::MAX };
         let next_place = |state| match self.by_number.range(..=(state, last)).next_back() {
@@ -146,6 +150,7 @@ impl Tasks {
         if is_troubled || task.state == TaskState::Failed {
             method.last_error = task.error.clone().unwrap_or_default();
         }
+        method.bytes += task.bytes();
         self.bytes += task.bytes();
         self.numbers.insert(task.id.as_str().into(), task.number);
         self.by_number.insert((task.state, task.number), task);
@@ -161,6 +166,7 @@ impl Tasks {
                 method.troubled -= u64::from(task.failures >= TROUBLED_FAILURES);
             }
         }
+        method.bytes -= task.bytes();
         self.bytes -= task.bytes();
         self.numbers.remove(task.id.as_str());
         Some(Arc::unwrap_or_clone(task))
@@ -285,6 +291,7 @@ mod tests {
             assert_eq!(method.failed as usize, count(|task| task.state == TaskState::Failed));
             assert_eq!(method.troubled as usize, count(|task| task.state == TaskState::Pending && task.failures > 2));
             assert_eq!(tasks.bytes(), tasks.iter().map(|task| task.bytes()).sum::<u64>());
+            assert_eq!(method.bytes, tasks.bytes());
             assert_eq!(tasks.numbers.len(), tasks.len());
         }
     }

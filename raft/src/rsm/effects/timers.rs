@@ -62,8 +62,12 @@ impl Timer {
         &self.text[self.key_bytes as usize..]
     }
 
+    pub(in crate::rsm) fn method(&self) -> &str {
+        method_of(self.call())
+    }
+
     /// About how much memory the timer takes.
-    fn bytes(&self) -> u64 {
+    pub(in crate::rsm) fn bytes(&self) -> u64 {
         OVERHEAD_BYTES + self.text.len() as u64
     }
 }
@@ -77,7 +81,7 @@ pub(crate) struct OverdueTimer {
 }
 
 /// The method of a call: `jobs.expire` for `{"jobs.expire":{"id":7}}`. Empty if the call has another form.
-fn method_of(call: &str) -> &str {
+pub(super) fn method_of(call: &str) -> &str {
     first_member(call).map_or("", |(method, _)| method)
 }
 
@@ -217,7 +221,17 @@ impl Timers {
         self.first().map(|timer| self.log_time_of(timer))
     }
 
+    /// The first timers that are due at this log time, up to `limit`, in the order in which they run.
+    pub(super) fn due(&self, now_ms: u64, limit: usize) -> Vec<Arc<Timer>> {
+        let due_in = |queue| self.queue(queue).take(limit).take_while(move |timer| self.log_time_of(timer) <= now_ms);
+        let mut due: Vec<_> = due_in(Queue::Time).chain(due_in(Queue::Date)).cloned().collect();
+        due.sort_by_key(|timer| self.log_time_of(timer));
+        due.truncate(limit);
+        due
+    }
+
     /// How many timers are due at this log time, up to `limit`.
+    #[cfg(feature = "cli")]
     pub(super) fn count_due(&self, now_ms: u64, limit: usize) -> usize {
         let due_in = |queue| self.queue(queue).take_while(move |timer| self.log_time_of(timer) <= now_ms);
         due_in(Queue::Time).chain(due_in(Queue::Date)).take(limit).count()

@@ -53,7 +53,7 @@ impl TaskLog for TermLog {
         let is_known = |name| handles.commands.has(name) == Some(true);
         let do_all_know = task.names().all(is_known);
         let has_room = raft.status().disk != DiskSpace::Full && !self.leader.would_take_room_of_deleting();
-        if !do_all_know || !has_room {
+        if !do_all_know || !has_room || self.leader.task_waits_for_memory(task) {
             return;
         }
         // A state that is being rebuilt has tasks that have ended long ago.
@@ -62,6 +62,10 @@ impl TaskLog for TermLog {
         {
             begin();
         }
+    }
+
+    fn places(&self, task: &TaskType) -> u32 {
+        self.leader.places_for(task)
     }
 
     fn is_readable(&self, call: &dyn Fn() -> String) -> bool {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
+use super::backpressure::DueTimers;
 use super::{LeaderTasks, RETRY_PAUSE};
 use crate::rsm::log::calendar::system_ms;
 use crate::rsm::log::entry::{self, Stamp};
@@ -29,6 +30,9 @@ const FIRST_BATCHES_MAX: u64 = 32;
 /// The longest sleep. The system time may step forward meanwhile.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
+/// The same while timers are held for memory. Nothing announces that they may run again.
+const HELD_POLL: Duration = Duration::from_millis(100);
+
 impl LeaderTasks {
     /// Writes the entries that run timers as these become due. It also sets `ready_term`, for which the commands at a
     /// new leader wait. Never returns while the node runs.
@@ -42,6 +46,13 @@ impl LeaderTasks {
             // Commands wait until those have run, but for at most `FIRST_BATCHES_MAX` batches.
             if !effects.has_dates() || batch_count >= FIRST_BATCHES_MAX {
                 self.ready_term.set(term);
+            }
+            let were_held = self.lift_holds(term).await;
+            let sleep_max = if were_held { HELD_POLL } else { SLEEP_MAX };
+            if were_held && next_due.borrow_and_update().is_none() {
+                self.ready_term.set(term);
+                let _ = timeout(sleep_max, next_due.changed()).await;
+                continue;
             }
             let Ok(Some(due_ms)) = next_due.wait_for(Option::is_some).await.map(|due_ms| *due_ms) else { return };
             // Timers write too, so they wait like commands while too many changed rows of tables are not flushed.
@@ -65,11 +76,11 @@ impl LeaderTasks {
                 // No timer is overdue, so commands need not wait.
                 self.ready_term.set(term);
                 // An earlier timer ends the sleep.
-                let _ = timeout(Duration::from_millis(wait_ms).min(SLEEP_MAX), next_due.changed()).await;
+                let _ = timeout(Duration::from_millis(wait_ms).min(sleep_max), next_due.changed()).await;
                 continue;
             }
             batch_count += 1;
-            let is_applied = self.write_timers(now_ms).await;
+            let is_applied = self.write_timers(term, now_ms).await;
             if !is_applied {
                 sleep(RETRY_PAUSE).await;
             }
@@ -82,13 +93,18 @@ impl LeaderTasks {
     }
 
     /// Writes an entry for each due timer, up to `BATCH_MAX`, or else one that only records the time. Waits until they
-    /// are applied. Returns false if they could not be written, or the node has stopped.
-    async fn write_timers(&self, now_ms: u64) -> bool {
+    /// are applied. If the first one must wait for memory, this holds its method instead. Returns false if the entries
+    /// could not be written, or the node has stopped.
+    async fn write_timers(&self, term: Term, now_ms: u64) -> bool {
         if !rules::effects::leader_runs_timers(&self.raft) {
             return false;
         }
         let effects = &self.handles.effects;
-        let count = effects.count_due(now_ms, BATCH_MAX.min(self.handles.tables.in_flight_max())).max(1);
+        let changing_pauses = self.changing_pauses.lock().await;
+        let count = match self.admit_timers(now_ms, BATCH_MAX.min(self.handles.tables.in_flight_max())) {
+            DueTimers::Run(count) => count.max(1),
+            DueTimers::Hold(method) => return self.hold_timers(term, &method).await,
+        };
         // `wall` is the system time by which an entry corrects the calendar. Usually an entry has it only if the
         // calendar is off by more than a tolerance. But a timer must not run before its date, so with such timers every
         // entry has it. `by` is the caller, and a timer has none.
@@ -96,6 +112,7 @@ impl LeaderTasks {
         let stamp = Stamp { at: now_ms, wall, by: None };
         let entries = (0..count).map(|_| entry::timer(entry_id(), stamp)).collect();
         let Ok((first, _)) = self.raft.propose(entries).await else { return false };
+        drop(changing_pauses);
         self.status.applied.reach(first + count as u64 - 1).await
     }
 }

@@ -108,6 +108,11 @@ pub(crate) fn load_row<T: DeserializeOwned>(cbor: &[u8]) -> io::Result<T> {
     Ok(read::read(cbor)?)
 }
 
+/// A copy of what is left of a snapshot. Its memory is freed while it is read.
+pub(in crate::rsm) fn buffered(snapshot: &mut dyn Read) -> io::Result<impl Read + use<>> {
+    Ok(Draining::new(Ok(read_whole(snapshot)?)))
+}
+
 /// Frees its bytes while they are read. A vector can shrink only at its end, so they are kept in reverse order.
 struct Draining {
     /// The bytes that have not been read, or the error that each read returns.

@@ -459,6 +459,14 @@ impl ApplyContext {
         self.recorded.effects.take()
     }
 
+    /// Calls `read` on the effects that were recorded so far.
+    pub(in crate::rsm) fn read_effects<T>(&self, read: impl FnOnce(&[Effect]) -> T) -> T {
+        let effects = self.recorded.effects.take();
+        let result = read(&effects);
+        self.recorded.effects.set(effects);
+        result
+    }
+
     /// Notes the digest before a command that may be undone.
     pub(super) fn take_savepoint(&self) {
         self.change_digest(Digest::take_savepoint);

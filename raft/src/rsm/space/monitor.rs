@@ -10,12 +10,13 @@ use tokio::time::{Instant, sleep, timeout};
 use super::budget::Allowance;
 use super::policy::{
     Demand, EarlySnapshotInputs, Fullness, Grant, LastRequest, Obstacle, OtherSizes, PlainSize, SpaceLimits,
-    SpaceMeasurement, StateSize, commands_that_fit, disk_room, early_snapshot, freeing_room, grant, missing_bytes,
-    missing_for_growth, missing_for_snapshot, quorum_room, should_spend_reserve,
+    SpaceMeasurement, StateSize, commands_that_fit, disk_room, early_snapshot, freeing_room, grant, lowest,
+    missing_bytes, missing_for_growth, missing_for_snapshot, quorum_room, should_spend_reserve,
 };
 use super::quota::{Quota, SizeRange};
 use crate::core::DiskSpace;
 use crate::rsm::DynRsm;
+use crate::rsm::backpressure::DataMeasurement;
 use crate::rsm::memory::resident_bytes;
 use crate::services::raft::{Index, NodeId, NodeReport};
 use crate::services::rsm::{LoadStep, SpaceReply};
@@ -48,6 +49,8 @@ pub(in crate::rsm) struct SpaceMonitor {
     quota: Quota,
     /// The last estimate of the state machine, with the timers. `None` if it makes none.
     estimate: Option<u64>,
+    /// The same without the timers.
+    machine_estimate: Option<u64>,
     /// The highest quota that each other member has reported to this leader. `None` is no limit.
     highest_quotas: BTreeMap<NodeId, Option<u64>>,
     /// The index of the last snapshot that was requested, and when.
@@ -68,6 +71,7 @@ impl SpaceMonitor {
             signals,
             quota,
             estimate: None,
+            machine_estimate: None,
             highest_quotas: BTreeMap::new(),
             last_request: None,
             last_demand: None,
@@ -190,7 +194,9 @@ impl SpaceMonitor {
         if self.rsm.handles.tables.are_stored() {
             // The last checkpoint gives the size.
             self.estimate = None;
+            self.machine_estimate = None;
         } else if let Some(reported) = peeked {
+            self.machine_estimate = reported;
             // The quota also counts the timers, which the state machine does not know of.
             self.estimate = reported.map(|bytes| bytes + self.rsm.effects().timer_bytes());
         }
@@ -275,7 +281,8 @@ impl SpaceMonitor {
     /// take until the next measurement.
     fn act_on(&mut self, measurement: &SpaceMeasurement) -> Allowance {
         let SpaceMeasurement { size, usage, own, .. } = *measurement;
-        let grant = grant(measurement);
+        let mut grant = grant(measurement);
+        self.account_for_own_work(&mut grant);
         // The last command that had to wait is forgotten once it would fit, or is too long ago.
         if !grant.refuses_demand {
             self.last_demand = None;
@@ -307,6 +314,24 @@ impl SpaceMonitor {
             obstacle: Some(grant.obstacle),
             is_snapshot_pending,
             is_filled_by_replies: grant.is_filled_by_replies,
+        }
+    }
+
+    /// Tells timers and tasks how much data they may add, and adds to the grant what follows from them.
+    fn account_for_own_work(&self, grant: &mut Grant) {
+        let handles = &self.rsm.handles;
+        let timer_bytes = handles.effects.timer_bytes();
+        let data_bytes = handles.backpressure.note_measurement(DataMeasurement {
+            // With tables, a grant has the default quota only once that is reached.
+            quota: lowest(grant.quota, self.quota.highest()),
+            estimate: self.machine_estimate,
+            row_bytes: self.quota.configured().map(|_| handles.tables.row_bytes()),
+        });
+        grant.obstacle = grant.obstacle.with_cause(data_bytes, timer_bytes);
+        let change_count = *handles.effects.changes().borrow();
+        if handles.backpressure.needs_weighing() || handles.backpressure.may_have_room_again(change_count) {
+            // The smallest gain keeps the pause between early snapshots.
+            grant.snapshot_gain = grant.snapshot_gain.max(1);
         }
     }
 

@@ -200,6 +200,10 @@ pub(in crate::rsm) enum Obstacle {
         budget: u64,
     },
     Quota(u64),
+    /// The same, but timers and tasks take more of it than the data does.
+    PendingWork {
+        quota: u64,
+    },
     /// This node's disk has little more free than it needs.
     Disk {
         free: u64,
@@ -297,7 +301,7 @@ pub(super) fn grant(measurement: &SpaceMeasurement) -> Grant {
 }
 
 /// The lower of two limits, where `None` is no limit.
-fn lowest(one: Option<u64>, other: Option<u64>) -> Option<u64> {
+pub(super) fn lowest(one: Option<u64>, other: Option<u64>) -> Option<u64> {
     [one, other].into_iter().flatten().min()
 }
 
@@ -309,6 +313,16 @@ impl Grant {
 }
 
 impl Obstacle {
+    /// Names the timers and tasks if they are what fills the quota, since deleting data would then help little.
+    pub(super) fn with_cause(self, data_bytes: u64, timer_bytes: u64) -> Self {
+        if let Self::Quota(quota) = self
+            && timer_bytes > data_bytes
+        {
+            return Self::PendingWork { quota };
+        }
+        self
+    }
+
     /// Tells a caller why its command is refused.
     pub(in crate::rsm) fn message(self) -> String {
         match self {
@@ -318,6 +332,11 @@ impl Obstacle {
             Self::Quota(quota) => format!(
                 "the state has reached its quota of {quota} bytes, so only commands that free space run: delete data, \
                  or raise `--quota-bytes` on all nodes. Without that option, the quota falls while memory is short"
+            ),
+            Self::PendingWork { quota } => format!(
+                "the state has reached its quota of {quota} bytes, mostly with timers and tasks, so only commands that \
+                 free space run: let those run or cancel them, or raise the quota on all nodes. `status` counts them, \
+                 and says what holds them up"
             ),
             Self::Disk { free, needed } => format!(
                 "the disk is full except for reserved space: it has {} MiB free, and the next snapshot and compaction \

@@ -58,7 +58,7 @@ impl AppliedState {
                 // A task reaches the outside, so only an operator runs it again, and no new version does.
                 self.handles.effects.retry_failed_tasks(now_ms);
             }
-            Decision::Attempts(attempts) => self.handles.effects.end_attempts(&attempts, now_ms),
+            Decision::Attempts(attempts) => self.end_attempts(&attempts, now_ms),
             Decision::Hold { .. } => {
                 self.pauses.apply(decision);
                 self.handles.effects.resume_paused(|call| !self.pauses.holds_timer(call));

@@ -32,6 +32,7 @@ use crate::rsm::idempotency::IdempotencyCache;
 use crate::rsm::legacy::read::RetiredDigest;
 use crate::rsm::log::calendar::CalendarSetting;
 use crate::rsm::log::nonce::Nonce;
+use crate::rsm::machine::cbor::buffered;
 use crate::rsm::machine::parts::{Layout, SavedParts};
 use crate::rsm::machine::pieces;
 use crate::rsm::machine::version::Versions;
@@ -92,9 +93,9 @@ pub(in crate::rsm) struct SnapshotHeader {
     pub(super) sessions: Sessions,
 }
 
-/// What follows the header.
+/// What follows the header, the timers and the events.
 pub(in crate::rsm) struct SnapshotBody<'a> {
-    /// The timers and events, the idempotency keys, and the state machine's bytes.
+    /// The idempotency keys, and the state machine's bytes.
     pub(in crate::rsm) plain: Box<dyn Read + 'a>,
     pub(in crate::rsm) rows: Box<dyn Read + 'a>,
 }
@@ -125,16 +126,22 @@ impl SnapshotHeader {
         self.encode().chain(pieces::join(plain, rows))
     }
 
-    /// Divides what follows this header in a snapshot. With tables, the plain part is copied to memory, because the
-    /// rows behind it must be restored first.
-    pub(in crate::rsm) fn split<'a>(&self, snapshot: &'a mut dyn Read) -> io::Result<SnapshotBody<'a>> {
+    /// Divides what follows this header in a snapshot. `read_effects` reads the timers and events, without a copy.
+    ///
+    /// With tables, the rest of the plain part is copied to memory, because the rows behind it must be restored first.
+    /// That copy is freed while it is read, so a restore needs no more memory than the snapshot did.
+    pub(in crate::rsm) fn split<'a, T>(
+        &self,
+        snapshot: &'a mut dyn Read,
+        read_effects: &mut dyn FnMut(&mut dyn Read) -> io::Result<T>,
+    ) -> io::Result<(T, SnapshotBody<'a>)> {
         if self.tables.is_none() {
-            return Ok(SnapshotBody { plain: Box::new(snapshot), rows: Box::new(io::empty()) });
+            let effects = read_effects(snapshot)?;
+            return Ok((effects, SnapshotBody { plain: Box::new(snapshot), rows: Box::new(io::empty()) }));
         }
-        let mut plain = Vec::new();
         // This reads the first of the two joined streams, and leaves `snapshot` at the rows.
-        pieces::read_first(snapshot, &mut |first| first.read_to_end(&mut plain))?;
-        Ok(SnapshotBody { plain: Box::new(io::Cursor::new(plain)), rows: Box::new(snapshot) })
+        let (effects, plain) = pieces::read_first(snapshot, &mut |first| Ok((read_effects(first)?, buffered(first)?)))?;
+        Ok((effects, SnapshotBody { plain: Box::new(plain), rows: Box::new(snapshot) }))
     }
 
     /// Passes the plain part of what follows this header to `read`, without a copy. Leaves `snapshot` at the rows.

@@ -92,7 +92,7 @@ pub(super) struct TimerSizes {
     /// What decides whether a command runs.
     counted: u64,
     /// What they take in this binary.
-    own: u64,
+    pub(super) own: u64,
 }
 
 /// The method of a command: `jobs.add` for `{"jobs.add":{…}}`. Commands of any other form count as one method.

@@ -1,4 +1,4 @@
-//! The commands, timers and tasks that an operator has paused.
+//! The commands, timers and tasks that an operator has paused, and the timers that the leader holds for memory.
 //!
 //! Each node looks them up when it applies an entry. So none runs after the entry of its pause, whatever was in flight,
 //! and a retry of a command that ran before still gets its reply.
@@ -16,6 +16,9 @@ use crate::services::rsm::ReplyErr;
 
 /// Stands for all commands, timers and tasks in a request.
 pub(crate) const ALL_METHODS: &str = "*";
+
+/// The reason of the leader's own pauses, which no operator can give. Logs hold it, so it never changes.
+pub(in crate::rsm) const HELD_FOR_MEMORY: &str = "the leader holds its timers while memory is full";
 
 /// By the name of the method. Snapshots save this, so the names of the fields are stored.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -35,6 +38,10 @@ impl Pause {
     fn covers(&self, own_name: &str, name: &str) -> bool {
         own_name == name || self.aliases.iter().any(|alias| alias == name)
     }
+
+    fn is_for_memory(&self) -> bool {
+        self.reason == HELD_FOR_MEMORY
+    }
 }
 
 impl Pauses {
@@ -48,6 +55,26 @@ impl Pauses {
     pub(crate) fn of_restored_tasks(tasks: &[TaskType]) -> Self {
         let methods = tasks.iter().map(|task| (task.method.name.to_owned(), Vec::new())).collect();
         Self::of(methods, "the cluster was restored, and its tasks may repeat work")
+    }
+
+    /// The decision by which a leader holds the timers of a method. It replaces any other pause of that method.
+    pub(in crate::rsm) fn hold_for_memory(method: &str) -> Decision {
+        decision_of_leader(method, Some(HELD_FOR_MEMORY.to_owned()))
+    }
+
+    /// The decision that ends that, or any other pause of the method.
+    pub(in crate::rsm) fn end_of_hold(method: &str) -> Decision {
+        decision_of_leader(method, None)
+    }
+
+    /// The methods that a leader holds.
+    pub(in crate::rsm) fn held_for_memory(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().filter(|(_, pause)| pause.is_for_memory()).map(|(name, _)| name.as_str())
+    }
+
+    /// Whether a method is paused under this name or alias.
+    pub(in crate::rsm) fn covers(&self, method: &str) -> bool {
+        self.0.iter().any(|(name, pause)| pause.covers(name, method))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -70,9 +97,9 @@ impl Pauses {
         }
     }
 
-    /// Adds those of `later`, which win over these.
+    /// Adds an operator's pauses in `later`, which win over these. Those of a leader are about another state.
     pub(crate) fn extend(&mut self, later: Self) {
-        for (method, pause) in later.0 {
+        for (method, pause) in later.0.into_iter().filter(|(_, pause)| !pause.is_for_memory()) {
             self.remove(&method, &pause.aliases);
             self.0.insert(method, pause);
         }
@@ -108,14 +135,15 @@ impl Pauses {
         self.find(call).is_some_and(|(_, pause)| pause.holds_timers)
     }
 
-    /// A message for the operator, which the console recognizes by its form. `None` if nothing is paused.
+    /// A message for the operator, which the console recognizes by its form. `None` if no operator has paused
+    /// anything.
     pub(crate) fn describe(&self) -> Option<String> {
-        if self.is_empty() {
-            return None;
-        }
         let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
-        for (name, pause) in &self.0 {
+        for (name, pause) in self.0.iter().filter(|(_, pause)| !pause.is_for_memory()) {
             by_reason.entry(&pause.reason).or_default().push(format!("`{name}`"));
+        }
+        if by_reason.is_empty() {
+            return None;
         }
         let mut groups = Vec::new();
         for (reason, names) in by_reason {
@@ -124,6 +152,11 @@ impl Pauses {
         }
         Some(format!("{}: `{} resume --all` ends that", groups.join(", "), command_line("method")))
     }
+}
+
+fn decision_of_leader(method: &str, reason: Option<String>) -> Decision {
+    let methods = MethodNames::from([(method.to_owned(), Vec::new())]);
+    Decision::Hold { methods, reason, by: None, spares_timers: false }
 }
 
 #[cfg(test)]
@@ -150,6 +183,27 @@ mod tests {
         }
         pauses.apply(hold("complete", "finish", None));
         assert!(pauses.is_empty(), "a renamed method resumes");
+    }
+
+    #[test]
+    fn a_hold_of_the_leader_is_never_taken_for_a_pause_of_an_operator() {
+        let mut held = Pauses::default();
+        held.apply(Pauses::hold_for_memory("finish"));
+        assert!(held.holds_timer(r#"{"finish":{}}"#) && held.held_for_memory().eq(["finish"]));
+        assert_eq!(held.describe(), None);
+
+        let mut paused = held.clone();
+        paused.apply(hold("complete", "finish", Some("a bug")));
+        assert!(paused.covers("finish") && paused.held_for_memory().next().is_none());
+        let mut restored = paused.clone();
+        restored.extend(held);
+        assert_eq!(restored, paused, "a restore carries only an operator's pauses over");
+    }
+
+    #[test]
+    fn a_hold_of_the_leader_is_stored_as_an_ordinary_pause() {
+        let stored = r#"{"hold":{"methods":{"a":[]},"reason":"the leader holds its timers while memory is full"}}"#;
+        assert_eq!(serde_json::to_string(&Pauses::hold_for_memory("a")).unwrap(), stored);
     }
 
     #[test]

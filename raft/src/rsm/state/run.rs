@@ -11,6 +11,7 @@ use traitwire_raft_client::replicated::call::is_error;
 
 use super::AppliedState;
 use super::footprints::{Growth, TIMERS};
+use super::growth::SizesBefore;
 use super::halt::Halt;
 use super::rules::{self, key_time_ms};
 use super::sessions::SessionCheck;
@@ -207,9 +208,12 @@ impl AppliedState {
         if self.panics.guards_timer(timer.call()) {
             cx.undo_panic();
         }
+        let before = SizesBefore { timer_bytes: timers.own, plain_bytes: self.machine.snapshot_bytes_estimate() };
         let outcome = self.run(cx, Step::Timer(&timer), timer.call())?;
+        let row_growth = self.row_growth.net_bytes;
         self.note_left_behind(TIMERS, 0, timers);
         self.note_timer_end(cx, &timer, &outcome);
+        self.note_timer_growth(&timer, &before, row_growth);
         Ok(Some((timer, outcome)))
     }
 

@@ -4,6 +4,8 @@
 //! bytes, and the rows of its tables.
 
 use std::io::{self, Read};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::time::Instant;
 
@@ -50,14 +52,14 @@ pub(in crate::rsm) struct SnapshotExtras {
 impl AppliedState {
     /// Freezes the state with all its rows, for a backup or a rebuild. It can be read while commands continue.
     pub(in crate::rsm) fn snapshot(&self) -> impl Read + Send + use<> {
-        let (snapshot, _no_flush) = self.freeze(FrozenRows::full_snapshot);
+        let (snapshot, _no_flush) = self.freeze(FrozenRows::full_snapshot, Arc::default());
         snapshot
     }
 
     /// Freezes the state for this node's own disk, with only the rows that its base lacks. The flush moves those into
     /// the base once the checkpoint is saved.
     pub(in crate::rsm) fn checkpoint(&self) -> (impl Read + Send + use<>, Flush) {
-        self.freeze(FrozenRows::checkpoint)
+        self.freeze(FrozenRows::checkpoint, self.handles.backpressure.note_freeze(self.position.change_count))
     }
 
     /// Freezes the changed rows, to move them out of memory. Only saving the plain state finds the tables, so this does
@@ -90,13 +92,18 @@ impl AppliedState {
 
     /// Takes a view of the state that later commands do not change. Returns a reader of its snapshot, and the flush
     /// that moves its changed rows into the base (the files of the storage engine). `read_rows` chooses the rows that
-    /// go into the snapshot.
-    fn freeze(&self, read_rows: fn(&FrozenRows) -> (TablesHeader, Reader)) -> (impl Read + Send + use<>, Flush) {
+    /// go into the snapshot. `machine_bytes` gets the size of the state machine's own bytes, once they have been read.
+    fn freeze(
+        &self,
+        read_rows: fn(&FrozenRows) -> (TablesHeader, Reader),
+        machine_bytes: Arc<AtomicUsize>,
+    ) -> (impl Read + Send + use<>, Flush) {
         let tables = &self.handles.tables;
         let events_index = (self.machine.machine_type().emits_events)().then_some(self.position.index);
         let (effects_header, effects) = self.handles.effects.save(events_index);
         let mut header = self.header(effects_header);
         let (machine, frozen_rows) = self.freeze_machine();
+        let machine = measured(machine, machine_bytes);
 
         let (key_bytes, keys) = self.dedup.keys.save();
         if key_bytes > 0 {
@@ -154,7 +161,9 @@ impl AppliedState {
         if index > 0 {
             self.supported.can_run(&header.versions).map_err(invalid)?;
         }
-        let SnapshotBody { mut plain, mut rows } = header.split(&mut snapshot)?;
+        self.handles.effects.make_room_for_restore();
+        let (effects, SnapshotBody { plain, mut rows }) =
+            header.split(&mut snapshot, &mut |records| header.effects.read(records))?;
         let tables = self.handles.tables.clone();
 
         // The rows come first, because the tables in the state machine connect to them while it is restored. The
@@ -162,8 +171,9 @@ impl AppliedState {
         let were_rows_in_base = tables.store.restore(index, &header.tables_header(), &mut rows)?;
         // The rows may have been left unread. They are drained, since a snapshot's size is measured only at its end.
         io::copy(&mut rows, &mut io::sink())?;
-        let effects = header.effects.read(&mut plain)?;
         self.restore_keys_and_machine(&header, &mut measured(plain, tables.measured_plain_bytes.clone()))?;
+        let plain_bytes = tables.measured_plain_bytes.load(Ordering::Relaxed) as u64;
+        self.handles.backpressure.note_restored(plain_bytes.saturating_sub(header.key_bytes.unwrap_or(0)));
 
         tables.note_restored(header.tables.as_ref().map(TablesHeader::totals));
         // Rows that were read from the snapshot make a checkpoint due, whose flush leaves none only in memory. A

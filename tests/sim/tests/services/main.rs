@@ -8,6 +8,7 @@ mod volume;
 mod archive;
 mod archiver;
 mod atomic;
+mod backpressure;
 mod bounds;
 mod careless;
 mod effects;

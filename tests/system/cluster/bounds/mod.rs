@@ -1,5 +1,6 @@
 //! Nodes of 256 MiB with default options outlive whatever is in flight, and a failing disk costs one node.
 
+mod backlogs;
 mod bursts;
 mod callers;
 mod careless;

@@ -230,3 +230,14 @@ fn early_snapshots_pause_unless_they_gain_much() {
         assert_eq!(early_snapshot(&inputs), EarlySnapshot { request, is_pending }, "{inputs:?}");
     }
 }
+
+#[test]
+fn nobody_is_told_to_delete_data_if_timers_and_tasks_fill_the_quota() {
+    let disk = Obstacle::Disk { free: 0, needed: 9 };
+    for (obstacle, timer_bytes, advises_deleting) in
+        [(Obstacle::Quota(9), 4, true), (Obstacle::Quota(9), 6, false), (disk, 6, true)]
+    {
+        let message = obstacle.with_cause(5, timer_bytes).message();
+        assert_eq!(message.contains("delete data"), advises_deleting, "{message}");
+    }
+}
