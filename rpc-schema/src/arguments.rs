@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use crate::schema::{Definitions, ROOT, Schema, Type};
 use crate::since::{TooNew, too_new};
-use crate::validate::check_definition;
-use crate::{MethodDescriptor, Parameters, ViolationKind, aliases, variants};
+use crate::validate::first_invalid;
+use crate::{MethodDescriptor, Parameters, aliases, variants};
 
 /// The names of the fields of a method's message, in the order of declaration. `None` if the message is not an object
 /// with named fields but, for example, an enum, a map or a number; a call by position gives such a message as its only
@@ -51,11 +51,8 @@ impl ArgumentRules {
     /// neither names nor forbids (`ViolationKind::UnknownField`) breaks no rule. Arguments that are too large or too
     /// deep to be checked get a message too.
     pub fn violation(&self, arguments: &Value) -> Option<String> {
-        match check_definition(ROOT, &self.0, arguments) {
-            Ok(violations) => {
-                let first = violations.iter().find(|violation| violation.kind == ViolationKind::Invalid);
-                first.map(ToString::to_string)
-            }
+        match first_invalid(&self.0[ROOT], &self.0, arguments, &|_, _| None) {
+            Ok(first) => first.as_ref().map(ToString::to_string),
             Err(_) => Some("they are too large or too deep to be checked".to_owned()),
         }
     }

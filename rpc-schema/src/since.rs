@@ -6,6 +6,7 @@
 use serde_json::Value;
 
 use crate::schema::{Alternatives, Definitions, Schema};
+use crate::validate::path::Path;
 
 /// How many pairs of a schema and a value are visited, and how deep. Beyond that, a value counts as too new.
 const STEPS_MAX: usize = 1_000_000;
@@ -23,7 +24,7 @@ pub struct TooNew {
 
 /// The first place in `value` that needs a version above `version`. The value must be one that serde has accepted.
 pub(crate) fn too_new(schema: &Schema, definitions: &Definitions, value: &Value, version: u32) -> Option<TooNew> {
-    Search { definitions, version, steps: 0 }.value(schema, value, "", 0)
+    Search { definitions, version, steps: 0 }.value(schema, value, &Path::Root, 0)
 }
 
 struct Search<'a> {
@@ -33,10 +34,10 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    fn value(&mut self, schema: &'a Schema, value: &Value, path: &str, depth: usize) -> Option<TooNew> {
+    fn value(&mut self, schema: &'a Schema, value: &Value, path: &Path<'_>, depth: usize) -> Option<TooNew> {
         self.steps += 1;
         if self.steps > STEPS_MAX || depth > DEPTH_MAX {
-            return Some(TooNew { path: path.to_owned(), since: self.version.saturating_add(1) });
+            return Some(TooNew { path: path.to_string(), since: self.version.saturating_add(1) });
         }
         schema.parts(self.definitions).into_iter().find_map(|part| {
             let in_variant = part.alternatives.iter().find_map(|group| self.variant(group, value, path, depth + 1));
@@ -45,7 +46,7 @@ impl<'a> Search<'a> {
     }
 
     /// Looks into the fields of an object, or the items of a list.
-    fn contents(&mut self, schema: &'a Schema, value: &Value, path: &str, depth: usize) -> Option<TooNew> {
+    fn contents(&mut self, schema: &'a Schema, value: &Value, path: &Path<'_>, depth: usize) -> Option<TooNew> {
         match value {
             Value::Object(fields) => fields.iter().find_map(|(name, field)| {
                 let rules = &schema.object;
@@ -54,12 +55,11 @@ impl<'a> Search<'a> {
                 let of_map = || rules.pattern_properties.first().map(|(_, values)| values);
                 let others = rules.additional_properties.as_deref();
                 let known = rules.property(name).or_else(by_alias).or_else(of_map).or(others)?;
-                let dot = if path.is_empty() { "" } else { "." };
-                self.value(known, field, &format!("{path}{dot}{name}"), depth)
+                self.value(known, field, &Path::Field(path, name), depth)
             }),
             Value::Array(items) => items.iter().enumerate().find_map(|(number, item)| {
                 let known = schema.array.prefix_items.get(number).or(schema.array.items.as_deref())?;
-                self.value(known, item, &format!("{path}[{number}]"), depth)
+                self.value(known, item, &Path::Item(path, number), depth)
             }),
             _ => None,
         }
@@ -67,7 +67,7 @@ impl<'a> Search<'a> {
 
     /// A value passes if it is one of the variants that are in force. So a new variant under another name, such as an
     /// alias of serde, does not slip through.
-    fn variant(&mut self, group: &'a Alternatives, value: &Value, path: &str, depth: usize) -> Option<TooNew> {
+    fn variant(&mut self, group: &'a Alternatives, value: &Value, path: &Path<'_>, depth: usize) -> Option<TooNew> {
         let mut in_content = None;
         let mut of_this_variant = None;
         let mut of_any_variant = None;
@@ -82,7 +82,7 @@ impl<'a> Search<'a> {
                 in_content = Some(self.value(variant, value, path, depth)?);
             }
         }
-        let here = |since| TooNew { path: path.to_owned(), since };
+        let here = |since| TooNew { path: path.to_string(), since };
         in_content.or(of_this_variant.or(of_any_variant).map(here))
     }
 

@@ -7,10 +7,9 @@ use serde_json::Value;
 use super::numbers::fits_float_type;
 use super::pattern::Matchers;
 use super::texts::resembles_format;
-use crate::ViolationKind;
 use crate::example::{Heights, height, heights};
 use crate::schema::{Definitions, ROOT, Schema};
-use crate::validate::{ExtraRule, check_with};
+use crate::validate::{ExtraRule, first_invalid};
 
 /// A schema with all that it refers to.
 #[derive(Debug)]
@@ -117,8 +116,8 @@ impl Document {
 
     fn first_violation(&self, schema: &Schema, value: &Value, extra_rule: ExtraRule<'_>) -> Option<String> {
         // A value that is too large to be checked is not known to be wrong.
-        let violations = check_with(schema, &self.definitions, value, extra_rule).ok()?;
-        violations.iter().find(|violation| violation.kind == ViolationKind::Invalid).map(ToString::to_string)
+        let first = first_invalid(schema, &self.definitions, value, extra_rule).ok()?;
+        first.as_ref().map(ToString::to_string)
     }
 
     /// Sorts each list in `value` that is a set by any of the schemas that may apply to it.

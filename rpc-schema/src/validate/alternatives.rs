@@ -1,56 +1,89 @@
 //! Values that must match one of several schemas: which one was meant, so that the messages are about that one.
 
+use std::ptr;
+
 use serde_json::{Map, Value};
 
+use super::path::Path;
 use super::values::short;
-use super::{Checker, Outcome, ViolationKind};
+use super::{Checker, Outcome, Report, ViolationKind};
 use crate::nearest;
 use crate::schema::{Alternatives, Schema, Type, type_text};
+
+/// Matches that took more steps are remembered. The variants of a recursive enum often share a field, and each would
+/// walk it again: a tree of depth 20 with `And` and `Or` would take a million steps.
+const FORGOTTEN_STEPS_MAX: usize = 64;
+
+/// The alternatives that a value matches.
+#[derive(Clone, Default)]
+pub(super) struct Matches<'a> {
+    schemas: Vec<&'a Schema>,
+    /// What they say about fields. A field is known if any of them names it.
+    merged: Outcome<'a>,
+}
 
 impl<'a> Checker<'a> {
     /// Checks `value` against the schemas of an `anyOf`, of which at least one must match, or of a `oneOf`, of which
     /// exactly one must.
-    pub(super) fn alternatives(&mut self, alternatives: &'a Alternatives, value: &Value, path: &str) -> Outcome<'a> {
+    pub(super) fn alternatives(
+        &mut self,
+        alternatives: &'a Alternatives,
+        value: &Value,
+        path: &Path<'_>,
+    ) -> Outcome<'a> {
         let schemas = &alternatives.schemas;
-        let outcomes: Vec<Outcome<'a>> = schemas.iter().map(|schema| self.part(schema, value, path)).collect();
-        let matching = outcomes.iter().filter(|outcome| outcome.is_valid()).count();
-        if matching == 0 {
-            return self.refused(schemas, outcomes, value, path);
+        let Matches { schemas: matching, mut merged } = self.matches(alternatives, value);
+        if matching.is_empty() {
+            return self.refused(schemas, value, path);
         }
-        // Merges the matching outcomes, so that a field is known if any of them names it. Their only violations are
-        // unknown fields further down. `add` would join those lists, so the longer one is cleared first.
-        let mut valid = outcomes.into_iter().filter(Outcome::is_valid);
-        let mut merged = valid.next().unwrap_or_default();
-        for mut outcome in valid {
-            if outcome.violations.len() < merged.violations.len() {
-                merged.violations.clear();
-            } else {
-                outcome.violations.clear();
-            }
-            merged.add(outcome);
+        if self.report == Report::All {
+            // Their only violations are unknown fields further down. The one that knows the most was probably meant.
+            let lists = matching.iter().map(|schema| self.part(schema, value, path).violations);
+            merged.violations = lists.min_by_key(Vec::len).unwrap_or_default();
         }
         // `oneOf` is exclusive, and `anyOf` is not.
-        if alternatives.is_exclusive && matching > 1 {
-            merged.refuse(path, format!("matches {matching} alternatives but must match only one: {}", words(schemas)));
+        let count = matching.len();
+        if alternatives.is_exclusive && count > 1 {
+            let message = || format!("matches {count} alternatives but must match only one: {}", words(schemas));
+            self.refuse(&mut merged, path, message);
         }
         merged
     }
 
-    /// The outcome if no alternative matches: the errors of the one that was probably meant, or else one error that
-    /// lists them all. `outcomes` has the outcome of each of `schemas`.
-    fn refused(&self, schemas: &'a [Schema], outcomes: Vec<Outcome<'a>>, value: &Value, path: &str) -> Outcome<'a> {
-        let mut outcome = match self.meant(schemas, value) {
-            Some(index) => outcomes.into_iter().nth(index).unwrap_or_default(),
-            None => {
-                let mut outcome = Outcome::default();
-                let message = format!("must be {}, not {}", words(schemas), short(value));
-                outcome.refuse(path, message + &self.hint(schemas, value));
-                outcome
+    fn matches(&mut self, alternatives: &'a Alternatives, value: &Value) -> Matches<'a> {
+        let pair = (ptr::from_ref(alternatives), ptr::from_ref(value));
+        if let Some(known) = self.known_matches.get(&pair) {
+            return known.clone();
+        }
+        let steps_before = self.steps;
+        let mut matches = Matches::default();
+        for schema in &alternatives.schemas {
+            let outcome = self.probe(schema, value);
+            if outcome.is_valid() {
+                matches.schemas.push(schema);
+                matches.merged.add(outcome);
             }
-        };
+        }
+        if self.steps - steps_before > FORGOTTEN_STEPS_MAX {
+            self.known_matches.insert(pair, matches.clone());
+        }
+        matches
+    }
+
+    /// The outcome if no alternative matches: the errors of the one that was probably meant, or else one error that
+    /// lists them all.
+    fn refused(&mut self, schemas: &'a [Schema], value: &Value, path: &Path<'_>) -> Outcome<'a> {
         // As long as the alternative is not certain, neither are the fields.
-        outcome.violations.retain(|violation| violation.kind == ViolationKind::Invalid);
-        outcome.is_open = true;
+        let mut outcome = Outcome::open();
+        if self.report != Report::Nothing
+            && let Some(index) = self.meant(schemas, value)
+        {
+            outcome.add(self.part(&schemas[index], value, path));
+            outcome.violations.retain(|violation| violation.kind == ViolationKind::Invalid);
+        } else {
+            let message = || format!("must be {}, not {}{}", words(schemas), short(value), self.hint(schemas, value));
+            self.refuse(&mut outcome, path, message);
+        }
         outcome
     }
 

@@ -1,5 +1,7 @@
 //! What a schema says of a value without looking into it: its type, its bounds and lengths, and the values it may have.
 
+use std::collections::HashSet;
+
 use serde_json::{Number, Value};
 
 use crate::nearest;
@@ -8,34 +10,70 @@ use crate::schema::{Count, Exact, Range, Schema, StringValidation, Type};
 /// How many characters of a value a message shows.
 const SHOWN_MAX: usize = 60;
 
+/// What is wrong with a value. A variant of an enum meets the first two at all the others, so those have no text yet.
+pub(super) enum Refusal {
+    Type,
+    /// It is not among those of `enum` or `const`.
+    NotListed,
+    Other(String),
+}
+
+impl Refusal {
+    pub(super) fn message(self, schema: &Schema, value: &Value) -> String {
+        match self {
+            Self::Type => {
+                let types: Vec<String> = schema.types.iter().map(|name| type_with_bounds(*name, schema)).collect();
+                format!("must be {}, not {}", types.join(" or "), short(value))
+            }
+            Self::NotListed => {
+                let allowed: Vec<String> = schema.values.iter().map(short).collect();
+                let one_of = if allowed.len() > 1 { "one of " } else { "" };
+                let names = schema.values.iter().filter_map(Value::as_str);
+                let near = value.as_str().and_then(|text| nearest(text, names));
+                let hint = near.map(|near| format!("; did you mean \"{near}\"?")).unwrap_or_default();
+                format!("must be {one_of}{}, not {}{hint}", allowed.join(", "), short(value))
+            }
+            Self::Other(message) => message,
+        }
+    }
+}
+
 /// What is wrong with `value`, if anything.
-pub(super) fn refusal(schema: &Schema, value: &Value) -> Option<String> {
+pub(super) fn refusal(schema: &Schema, value: &Value) -> Option<Refusal> {
+    // The schema `false` allows no value.
+    if schema.is_false {
+        return Some(Refusal::Other("must be absent".to_owned()));
+    }
     if !schema.types.is_empty() && !schema.types.iter().any(|name| name.allows(value)) {
-        let types: Vec<String> = schema.types.iter().map(|name| type_with_bounds(*name, schema)).collect();
-        return Some(format!("must be {}, not {}", types.join(" or "), short(value)));
+        return Some(Refusal::Type);
     }
     // `values` has those of `enum` or `const`. Without them, any value is allowed.
     if !schema.values.is_empty() && !schema.values.contains(value) {
-        let allowed: Vec<String> = schema.values.iter().map(short).collect();
-        let one_of = if allowed.len() > 1 { "one of " } else { "" };
-        let names = schema.values.iter().filter_map(Value::as_str);
-        let near = value.as_str().and_then(|text| nearest(text, names));
-        let hint = near.map(|near| format!("; did you mean \"{near}\"?")).unwrap_or_default();
-        return Some(format!("must be {one_of}{}, not {}{hint}", allowed.join(", "), short(value)));
+        return Some(Refusal::NotListed);
     }
-    match value {
+    let message = match value {
         Value::Number(number) => number_refusal(schema, number),
         Value::String(text) => string_refusal(&schema.string, text),
-        Value::Array(array) => {
-            let has_duplicates = || array.iter().enumerate().any(|(at, value)| array[..at].contains(value));
-            if schema.array.has_unique_items && has_duplicates() {
-                return Some("must not contain duplicates".to_owned());
-            }
-            count_refusal(schema.array.count, array.len(), "elements")
-        }
+        Value::Array(array) => array_refusal(schema, array),
         Value::Object(object) => count_refusal(schema.object.count, object.len(), "fields"),
         Value::Null | Value::Bool(_) => None,
+    };
+    message.map(Refusal::Other)
+}
+
+/// The count comes first, so that a bound on it also bounds the search for duplicates.
+fn array_refusal(schema: &Schema, array: &[Value]) -> Option<String> {
+    if let Some(message) = count_refusal(schema.array.count, array.len(), "elements") {
+        return Some(message);
     }
+    if schema.array.has_unique_items && array.len() > 1 {
+        // The hasher has a random key, so a caller cannot choose items that collide.
+        let mut seen = HashSet::new();
+        if !array.iter().all(|item| seen.insert(item)) {
+            return Some("must not contain duplicates".to_owned());
+        }
+    }
+    None
 }
 
 /// Whether a key matches a pattern. Only the patterns of maps with integer keys are supported; others match every key.

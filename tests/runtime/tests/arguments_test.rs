@@ -94,3 +94,58 @@ async fn rules_hold_only_with_validate() {
     }
     assert_eq!(refusal(CheckingServer::new(Shop), r#"{"copies":10,"coupon":"äöü","more":1}"#).await, None);
 }
+
+/// Both of its branches have the field `terms`.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "op")]
+enum Filter {
+    All {
+        terms: Vec<Filter>,
+    },
+    Any {
+        terms: Vec<Filter>,
+    },
+    Tag {
+        #[schemars(range(max = 9))]
+        tag: u8,
+    },
+}
+
+#[traitwire::service(validate)]
+trait Archive: Send + Sync {
+    async fn order(
+        &self,
+        #[schemars(length(max = 10))] few: Option<std::collections::BTreeSet<u32>>,
+        many: Option<std::collections::BTreeSet<u32>>,
+        lists: Option<std::collections::BTreeMap<String, Vec<Filter>>>,
+    ) -> RpcResult<bool> {
+        let _unused = (few, many, lists);
+        Ok(true)
+    }
+}
+
+impl Archive for Shop {}
+
+#[tokio::test]
+async fn validation_counts_first_and_walks_a_deep_tree_of_variants_once() {
+    let server = ArchiveServer::new(Shop);
+    let refusal = async |arguments: serde_json::Value| {
+        let result = server.try_dispatch("order", arguments.to_string().into()).await;
+        result.err().map_or_else(String::new, |error| error.message().to_owned())
+    };
+    let tree = |tag: u8| {
+        let leaf = serde_json::json!({ "op": "Tag", "tag": tag });
+        (0..30).fold(leaf, |term, _| serde_json::json!({ "terms": [term], "op": "Any" }))
+    };
+    let long_key = "k".repeat(100_000);
+    for (arguments, part) in [
+        (serde_json::json!({ "few": vec![1; 20] }), "`few` must have at most 10 elements, not 20"),
+        (serde_json::json!({ "many": Vec::from_iter((0..20_000).chain([7])) }), "must not contain duplicates"),
+        (serde_json::json!({ "lists": { "a": [tree(10)] } }), "from 0 to 9, not 10"),
+        (serde_json::json!({ "lists": { long_key: [{ "op": "Tag", "tag": 10 }] } }), "k…[0].tag` must be"),
+    ] {
+        let refusal = refusal(arguments).await;
+        assert!(refusal.contains(part), "{part}: {refusal}");
+    }
+    assert_eq!(refusal(serde_json::json!({ "lists": { "a": [tree(9)] } })).await, "");
+}
