@@ -16,6 +16,9 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// would turn that refusal into an unknown outcome.
 pub const REFUSAL_TIME: Duration = Duration::from_millis(100);
 
+/// A call that waits for the budget looks at it at least this often. That sends nothing, so the pause does not grow.
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+
 /// A call ends once every attempt for this long was refused in its TLS handshake. By then it has tried several nodes.
 const REFUSED_HANDSHAKES_TIME: Duration = Duration::from_millis(400);
 
@@ -94,6 +97,14 @@ pub async fn within<T, E: From<RpcError>>(
     }
 }
 
+/// Waits before a call asks the budget again, or ends it with `error` if that would be too late.
+pub(super) async fn before_next_look<D: Deadline>(error: RpcError, deadline: D) -> Result<(), GivenUp<D::Missed>> {
+    let pause = LOOK_INTERVAL.mul_f64(0.5 + fastrand::f64() / 2.0);
+    deadline.check(Instant::now() + pause + REFUSAL_TIME, error).map_err(GivenUp::Missed)?;
+    tokio::time::sleep(pause).await;
+    Ok(())
+}
+
 /// Pauses between attempts: each one longer than the last, and randomized, so that clients do not return all at once.
 #[derive(Debug, Default)]
 pub struct Pause {
@@ -117,6 +128,18 @@ impl Pause {
         error: RpcError,
         deadline: D,
     ) -> Result<(), GivenUp<D::Missed>> {
+        // A node's own `Retry-After` is always a second, and it mostly has room again much sooner.
+        let asked = if error.refusal().is_some() { error.retry_after() } else { Duration::ZERO };
+        self.at_least(asked, error, deadline).await
+    }
+
+    /// The same, if a proxy has asked to wait for `asked`.
+    pub(super) async fn at_least<D: Deadline>(
+        &mut self,
+        asked: Duration,
+        error: RpcError,
+        deadline: D,
+    ) -> Result<(), GivenUp<D::Missed>> {
         if is_permanent(error.code()) {
             return Err(GivenUp::Invalid(error));
         }
@@ -128,7 +151,7 @@ impl Pause {
             deadline.check(end, error.clone()).map_err(GivenUp::Missed)?;
         }
         // The jitter comes on top, or all calls that were refused together would return together.
-        let pause = error.retry_after() + BACKOFF.delay(self.attempts);
+        let pause = asked + BACKOFF.delay(self.attempts);
         self.attempts += 1;
         // After a refusal for lack of room, the next attempt needs time to finish. If the deadline cut it short, the
         // clear refusal would become an unknown outcome.

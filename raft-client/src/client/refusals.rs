@@ -11,35 +11,62 @@ use traitwire::{Code, Executed, Refusal, RpcError};
 
 use super::endpoint::Endpoint;
 
-/// How many retries a client makes at once after refusals, and how soon it gets another if those were refused too.
-const RETRIES_MAX: u32 = 5;
-const REFILL_TIME: Duration = Duration::from_secs(2);
+/// While all retries are refused, the time between two of them doubles from the first of these to the second. So a
+/// client notices the end of a short outage soon, and adds little to a long one.
+const PROBE_INTERVAL_MIN: Duration = Duration::from_millis(100);
+const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
-/// All calls of a client share it. A retry that gets through gives its share back, so an outage ends for all soon.
+/// After this long without a probe, the next refusal belongs to another outage.
+const CALM_TIME: Duration = Duration::from_secs(10);
+
+/// What a retry earns by getting through. The waiting calls then return in waves that double with each round trip, and
+/// a proxy that limits the rate refuses at most two retries for each that it admits.
+const SHARES_PER_ADMISSION: u32 = 2;
+
+/// How many of the earned shares outlast a refusal.
+const SHARES_KEPT_MAX: u32 = 5;
+
+/// All calls of a client share it. A retry needs a share that another has earned, or else is the next *probe*.
 #[derive(Debug)]
-pub(super) struct Budget {
-    /// When it has all retries again. Each retry moves that by [`REFILL_TIME`].
-    full_at: Mutex<Instant>,
+pub(super) struct Budget(Mutex<Allowance>);
+
+#[derive(Debug)]
+struct Allowance {
+    shares: u32,
+    next_probe_at: Instant,
+    probe_interval: Duration,
 }
 
 impl Budget {
     pub(super) fn new() -> Self {
-        Self { full_at: Mutex::new(Instant::now()) }
+        Self(Mutex::new(Allowance { shares: 0, next_probe_at: Instant::now(), probe_interval: PROBE_INTERVAL_MIN }))
     }
 
     fn take(&self, now: Instant) -> bool {
-        let mut full_at = self.full_at.lock();
-        let later = now.max(*full_at) + REFILL_TIME;
-        if later > now + RETRIES_MAX * REFILL_TIME {
+        let mut allowance = self.0.lock();
+        if allowance.shares > 0 {
+            allowance.shares -= 1;
+            return true;
+        }
+        if now < allowance.next_probe_at {
             return false;
         }
-        *full_at = later;
+        if now >= allowance.next_probe_at + CALM_TIME {
+            allowance.probe_interval = PROBE_INTERVAL_MIN;
+        }
+        allowance.next_probe_at = now + allowance.probe_interval;
+        allowance.probe_interval = PROBE_INTERVAL_MAX.min(2 * allowance.probe_interval);
         true
     }
 
-    fn give_back(&self) {
-        let mut full_at = self.full_at.lock();
-        *full_at = full_at.checked_sub(REFILL_TIME).unwrap_or(*full_at);
+    fn note_admission(&self) {
+        let mut allowance = self.0.lock();
+        allowance.shares = allowance.shares.saturating_add(SHARES_PER_ADMISSION);
+    }
+
+    fn note_refusal(&self) {
+        let mut allowance = self.0.lock();
+        allowance.shares = allowance.shares.min(SHARES_KEPT_MAX);
     }
 }
 
@@ -78,13 +105,14 @@ impl Refusals {
     /// Notes an attempt that a node has answered, or that got no answer at all.
     pub(super) fn note_admission(&mut self) {
         if self.share == Share::Taken {
-            self.budget.give_back();
+            self.budget.note_admission();
         }
         self.share = Share::NotNeeded;
     }
 
     pub(super) fn note(&mut self, endpoint: &Arc<Endpoint>, refusal: Refusal, error: RpcError) {
         if refusal == Refusal::Busy {
+            self.budget.note_refusal();
             self.share = Share::Needed;
         } else {
             self.note_admission();
@@ -141,12 +169,17 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_budget_has_five_retries_and_then_one_for_each_that_gets_through_or_each_two_seconds() {
+    async fn probes_slow_down_and_each_retry_that_gets_through_allows_two_more() {
         let budget = Budget::new();
         let start = Instant::now();
-        let retries = |second| (0..100).filter(|_| budget.take(start + Duration::from_secs(second))).count();
-        assert_eq!([0, 1, 2, 6].map(retries), [5, 0, 1, 2]);
-        budget.give_back();
-        assert_eq!([6, 600].map(retries), [1, 5]);
+        let retries = |ms| (0..100).filter(|_| budget.take(start + Duration::from_millis(ms))).count();
+        let probes = |from, to| Vec::from_iter((from..to).step_by(100).filter(|ms| retries(*ms) == 1));
+        assert_eq!(probes(0, 8_000), [0, 100, 300, 700, 1_500, 3_100, 5_100, 7_100]);
+        (0..10).for_each(|_| budget.note_admission());
+        assert_eq!(retries(8_000), 20);
+        (0..10).for_each(|_| budget.note_admission());
+        budget.note_refusal();
+        assert_eq!(retries(8_000), 5);
+        assert_eq!(probes(60_000, 60_500), [60_000, 60_100, 60_300]);
     }
 }

@@ -9,7 +9,7 @@ use traitwire::http::{HeaderValue, header};
 use traitwire::sync::Found;
 use traitwire::{Call, CallOptions, Executed, Refusal, RpcClient, RpcError, RpcResult};
 
-use super::attempts::{Deadline, GivenUp, Pause, within};
+use super::attempts::{Deadline, GivenUp, Pause, before_next_look, within};
 use super::discovery::Discovery;
 use super::endpoint::{Endpoint, Forwarding};
 use super::refusals::{Budget, Refusals};
@@ -172,9 +172,9 @@ impl Tries {
     ) -> Result<(), GivenUp<D::Missed>> {
         let Some(refusals) = &mut self.refusals else { return Ok(()) };
         let wait = refusals.wait(error.executed()).map_err(GivenUp::Invalid)?;
-        self.pause.before_another(error.clone().with_retry_after(wait), deadline).await?;
+        self.pause.at_least(wait, error.clone(), deadline).await?;
         while !refusals.may_retry_now() {
-            self.pause.before_another(error.clone(), deadline).await?;
+            before_next_look(error.clone(), deadline).await?;
         }
         Ok(())
     }

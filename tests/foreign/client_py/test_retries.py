@@ -8,11 +8,13 @@ cluster has that digit 32 times as its id.
 """
 
 import asyncio
+import contextlib
 import datetime
 import inspect
 import json
 import math
 import pickle
+import selectors
 import uuid
 from collections.abc import Mapping
 from pathlib import Path
@@ -160,6 +162,48 @@ def test_calls_with_a_short_timeout_also_leave_a_silent_node(nodes):
     with pytest.raises(replicated.RpcError, match="deadline_exceeded"):
         nodes.call("counter.add", timeout=0.5)
     assert [nodes.call("counter.add", timeout=0.5), nodes.hosts()] == [7, "ab"]
+
+
+class JumpingLoop(asyncio.SelectorEventLoop):
+    """An event loop whose clock jumps to the next timer whenever all its tasks wait."""
+
+    def __init__(self) -> None:
+        self.now = 0.0
+        selector = selectors.DefaultSelector()
+        selector.select = self.jump
+        super().__init__(selector)
+
+    def time(self) -> float:
+        return self.now
+
+    def jump(self, timeout: float) -> list[object]:
+        self.now += timeout
+        return []
+
+
+def test_after_a_short_outage_behind_a_slow_proxy_all_waiting_calls_return_at_once(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    loop = JumpingLoop()
+    monkeypatch.setattr(replicated, "time", SimpleNamespace(time=loop.time, monotonic=loop.time))
+    refused_at: list[float] = []
+
+    async def answer(_request: httpx.Request) -> httpx.Response:
+        is_down = loop.now < 1
+        if is_down:
+            refused_at.append(loop.now)
+        await asyncio.sleep(0.05)
+        return httpx.Response(503, text="<html>") if is_down else httpx.Response(200, text="7")
+
+    async def call_all() -> list[int]:
+        http = httpx.AsyncClient(transport=httpx.MockTransport(answer))
+        client = replicated.AsyncClient("http://a", http=http, concurrency=256)
+        return await asyncio.gather(*(client.counter.add(1) for _ in range(256)))
+
+    with contextlib.closing(loop):
+        assert loop.run_until_complete(call_all()) == [7] * 256
+    assert loop.now <= 2.5
+    assert len(refused_at) <= 256 + 5
 
 
 def test_a_retry_has_all_items_and_nothing_is_sent_if_they_fail(nodes):

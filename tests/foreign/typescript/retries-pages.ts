@@ -103,3 +103,13 @@ await story("after an outage behind a proxy, all waiting calls return", async ()
   await calls;
   assert.ok(elapsed() <= 14_000, String(elapsed()));
 });
+
+await story("after a short outage behind a slow proxy, all waiting calls return at once", async () => {
+  let isDown = true;
+  const { counter, elapsed } = mock([() => sleep(50).then(isDown ? proxy(503) : reply)]);
+  const calls = Promise.all(Array.from({ length: 256 }, () => counter.add(1)));
+  await sleep(1_000);
+  isDown = false;
+  await calls;
+  assert.ok(elapsed() <= 2_500, String(elapsed()));
+});

@@ -217,3 +217,45 @@ async fn half_as_many_calls_again_as_a_proxy_admits_take_few_more_requests() {
         assert!(2 * requests <= 3 * CALLS && done >= CALLS / 3);
     }
 }
+
+/// Takes 50 ms for each answer, and refuses all requests until some time.
+struct SlowProxy {
+    node: RpcClient,
+    down_until: Mutex<Instant>,
+    refused: AtomicUsize,
+}
+
+#[traitwire::async_trait]
+impl Network for SlowProxy {
+    async fn exchange(&self, request: http::Request<Bytes>) -> RpcResult<http::Response<BodyChunks>> {
+        let is_down = Instant::now() < *self.down_until.lock();
+        sleep(Duration::from_millis(50)).await;
+        let (sender, body) = tokio::sync::mpsc::unbounded_channel();
+        if is_down {
+            self.refused.fetch_add(1, Ordering::Relaxed);
+            return Ok(http::Response::builder().status(503).body(body).unwrap());
+        }
+        let arguments: Value = serde_json::from_slice(request.body()).unwrap();
+        let reply: Value = self.node.try_call(&request.uri().path()[1..], &arguments).await?;
+        sender.send(Ok(reply.to_string().into())).unwrap();
+        Ok(http::Response::new(body))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_short_outage_of_a_slow_proxy_all_waiting_calls_return_at_once() {
+    const CALLS: usize = 256;
+    let (_node, node) = start_in_memory(Machine::<TallyCalls<Count>>::new(Count::default()));
+    let proxy = Arc::new(SlowProxy { node, down_until: Mutex::new(Instant::now()), refused: 0.into() });
+    let transport = HttpTransport::with_network(proxy.clone(), CoalesceLimits::disabled());
+    let through_proxy = RpcClient::with_transport(Arc::new(transport)).retry(Retry::only_declared()).build();
+    let tally = TallyStub::new(ClusterTransport::with_clients([through_proxy]).into_client());
+    tally.add().await.unwrap();
+
+    let began = Instant::now();
+    *proxy.down_until.lock() = began + Duration::from_secs(1);
+    let replies = futures_util::future::join_all((0..CALLS).map(|_| tally.add())).await;
+    assert_eq!(replies.iter().flatten().count(), CALLS);
+    assert!(began.elapsed() <= Duration::from_millis(2_500), "{:?}", began.elapsed());
+    assert!(proxy.refused.load(Ordering::Relaxed) <= CALLS + 10);
+}

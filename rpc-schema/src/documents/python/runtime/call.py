@@ -271,14 +271,15 @@ class _Call(Generic[_Reply]):
     def pauses(self) -> Iterator[float]:
         """The waits until a URL and the budget allow the next attempt."""
         self.log_retry()
+        # The jitter comes on top, or all calls that were refused together would return together.
+        pause = self.refusals.wait_time() + random.uniform(self.backoff / 2, self.backoff)
+        self.backoff = min(2 * self.backoff, _BACKOFF_MAX)
         while True:
-            # The jitter comes on top, or all calls that were refused together would return together.
-            pause = self.refusals.wait_time() + random.uniform(self.backoff / 2, self.backoff)
-            self.backoff = min(2 * self.backoff, _BACKOFF_MAX)
             yield max(min(pause, self.deadline.wait_time()), _WAIT_MIN)
             self.check()
             if self.refusals.may_retry_now():
                 return
+            pause = random.uniform(_LOOK_INTERVAL / 2, _LOOK_INTERVAL)
 
 
 class _SingleCall(_Call[_Reply]):

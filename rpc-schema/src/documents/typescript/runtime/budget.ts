@@ -1,8 +1,16 @@
 // What an answer that is not a node's own says about another attempt, and the budget for such attempts.
 
-/** How many retries a client makes at once after refusals, and how soon it gets another if those were refused too. */
-const BUDGET_RETRIES_MAX = 5;
-const BUDGET_REFILL_MS = 2_000;
+/** While all retries are refused, the time between two of them doubles from the first of these to the second. */
+const PROBE_INTERVAL_MS_MIN = 100;
+const PROBE_INTERVAL_MS_MAX = 2_000;
+/** After this long without a probe, the next refusal belongs to another outage. */
+const CALM_MS = 10_000;
+/** What a retry earns by getting through, so that waiting calls return in waves that double with each round trip. */
+const SHARES_PER_ADMISSION = 2;
+/** How many of the earned shares outlast a refusal. */
+const SHARES_KEPT_MAX = 5;
+/** A call that waits for the budget looks at it at least this often. That sends nothing, so the pause does not grow. */
+const LOOK_INTERVAL_MS = 100;
 
 /**
  * - `down`: no node is behind the proxy, which is like a refused connection.
@@ -23,24 +31,31 @@ function retryAfterMs(response: Response | undefined): number {
   return ms > 0 ? ms : 0;
 }
 
-/** All calls of a client share it. A retry that gets through gives its share back, so an outage ends for all soon. */
+/** All calls of a client share it. A retry needs a share that another has earned, or else is the next probe. */
 class $Budget {
-  private retries = BUDGET_RETRIES_MAX;
-  private sinceRefillMs = stopwatch();
+  private shares = 0;
+  private sinceProbeMs = stopwatch();
+  /** How long after the last probe the next one may begin. */
+  private probeIntervalMs = 0;
 
   take(): boolean {
-    this.add(this.sinceRefillMs() / BUDGET_REFILL_MS);
-    this.sinceRefillMs = stopwatch();
-    if (this.retries < 1) return false;
-    this.retries -= 1;
+    if (this.shares > 0) {
+      this.shares -= 1;
+      return true;
+    }
+    const overdueMs = this.sinceProbeMs() - this.probeIntervalMs;
+    if (overdueMs < 0) return false;
+    const doubledMs = overdueMs >= CALM_MS ? 0 : 2 * this.probeIntervalMs;
+    this.probeIntervalMs = Math.min(Math.max(doubledMs, PROBE_INTERVAL_MS_MIN), PROBE_INTERVAL_MS_MAX);
+    this.sinceProbeMs = stopwatch();
     return true;
   }
 
-  giveBack(): void {
-    this.add(1);
+  noteAdmission(): void {
+    this.shares += SHARES_PER_ADMISSION;
   }
 
-  private add(retries: number): void {
-    this.retries = Math.min(this.retries + retries, BUDGET_RETRIES_MAX);
+  noteRefusal(): void {
+    this.shares = Math.min(this.shares, SHARES_KEPT_MAX);
   }
 }

@@ -44,6 +44,7 @@ class $Call {
   private lastFailure: RpcError | undefined;
   private lastRefusal: $Refusal | undefined;
   private hasShareOfBudget = false;
+  private awaitsBudget = false;
   /** For each URL, the time of this call from which it may be tried. It is `Infinity` after a final answer. */
   private readonly notBeforeMs: number[];
   /** The nodes whose last handshake was refused. */
@@ -117,7 +118,8 @@ class $Call {
   /** Notes the failure of an attempt at `node`, and returns it as the error of the whole call. */
   record(failure: RpcError, node: number, response: Response | undefined): RpcError {
     this.lastRefusal = $refusals.get(failure);
-    if (this.lastRefusal !== "busy") this.noteAdmission();
+    if (this.lastRefusal === "busy") this.shared.budget.noteRefusal();
+    else this.noteAdmission();
     this.hasShareOfBudget = false;
     const waitMs = this.lastRefusal === "final" ? Infinity : retryAfterMs(response);
     this.notBeforeMs[node] = this.scope.elapsedMs() + waitMs;
@@ -134,7 +136,7 @@ class $Call {
 
   /** Notes that an attempt was not refused as too many. */
   noteAdmission(): void {
-    if (this.hasShareOfBudget) this.shared.budget.giveBack();
+    if (this.hasShareOfBudget) this.shared.budget.noteAdmission();
     this.hasShareOfBudget = false;
   }
 
@@ -164,7 +166,8 @@ class $Call {
 
   /** Waits once before a retry, and returns the planned time. It may take several waits: see `mayRetryNow`. */
   async pause(): Promise<number> {
-    const boundMs = Math.min(BACKOFF_MS_MIN * 2 ** (this.failures - 1), BACKOFF_MS_MAX);
+    const backoffMs = Math.min(BACKOFF_MS_MIN * 2 ** (this.failures - 1), BACKOFF_MS_MAX);
+    const boundMs = this.awaitsBudget ? LOOK_INTERVAL_MS : backoffMs;
     // The jitter comes on top, or all calls that were refused together would return together.
     const askedMs = Math.max(Math.min(...this.notBeforeMs) - this.scope.elapsedMs(), 0);
     const ms = askedMs + (boundMs * (1 + Math.random())) / 2;
@@ -178,7 +181,7 @@ class $Call {
     if (this.node === undefined) return false;
     if (this.lastRefusal !== "busy") return true;
     this.hasShareOfBudget = this.shared.budget.take();
-    if (!this.hasShareOfBudget) this.failures += 1;
+    this.awaitsBudget = !this.hasShareOfBudget;
     return this.hasShareOfBudget;
   }
 
