@@ -49,6 +49,10 @@ impl Driver {
             // It no longer votes, so its loss does no harm.
             self.problems.resolve(ProblemKind::LostData(node));
         }
+        if known.is_member {
+            // The task that has reported this may not run for seconds, while the node restores a large snapshot.
+            self.problems.resolve(ProblemKind::Waiting);
+        }
         self.membership.send_if_modified(|old| {
             let has_changed = **old != known;
             if has_changed {

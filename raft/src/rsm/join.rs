@@ -41,6 +41,9 @@ const REJOIN_TIME: Duration = Duration::from_secs(10);
 /// A node that its own membership does not name waits this long for a leader before it asks to be taken back.
 const NO_LEADER_AFTER: Duration = Duration::from_secs(2);
 
+/// What a node reports while a leader sends it the entries or the snapshot that make it a member.
+const CATCHES_UP: &str = "this node is not a member yet: it catches up with its cluster";
+
 /// The task that keeps this node a member of its cluster.
 pub(super) struct MembershipKeeper {
     raft: Arc<RaftHandle>,
@@ -289,7 +292,7 @@ impl MembershipKeeper {
         }
         if self.wait_for_leader().await.is_some() {
             // The node is still applying entries from before it was a member.
-            self.report_waiting("this node is not a member yet: it catches up with its cluster".to_owned());
+            self.report_waiting(CATCHES_UP.to_owned());
             return false;
         }
         // The id in the committed membership, or else that in the newest one, which may not be committed.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{MembershipKeeper, waits_to_be_added};
+use super::{CATCHES_UP, MembershipKeeper, waits_to_be_added};
 use crate::outbound::protocol::Protocols;
 use crate::rsm::join::bootstrap::{EmptyNode, IdentifyAnswer, NextStep, decide, ids};
 use crate::services::raft::{ClusterId, Membership, NodeId};
@@ -33,7 +33,13 @@ impl MembershipKeeper {
         let identity = self.identity.get();
         // The identity file records a start with `--join` as `Joining`.
         if identity.standing == Standing::Joining {
-            self.report_waiting(waits_to_be_added(identity.cluster_id, self.url.as_deref()));
+            // A node that has been added knows its leader long before a large snapshot brings the membership.
+            let text = if self.is_adopted() {
+                CATCHES_UP.to_owned()
+            } else {
+                waits_to_be_added(identity.cluster_id, self.url.as_deref())
+            };
+            self.report_waiting(text);
             return;
         }
         // A node without other peers and without `--bootstrap` would bootstrap a cluster alone. But it may have lost

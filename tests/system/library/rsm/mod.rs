@@ -164,3 +164,20 @@ async fn a_node_that_goes_wrong_is_found_out() {
     assert!(matches!(ended.unwrap_err(), FatalError::Diverged { .. }));
     assert_eq!(leader.read(|count| count.count).await, Ok(10_001));
 }
+
+/// No task of the node has to run for that. While it restores a large snapshot, none may get to.
+#[tokio::test]
+async fn a_node_stops_saying_that_it_waits_as_soon_as_it_is_a_member() {
+    use traitwire_raft_core::core::RaftConfig;
+    use traitwire_raft_core::services::raft::Membership;
+    use traitwire_raft_core::storage::Memory;
+    use traitwire_raft_core::{ProblemKind, RaftHandle, RpcTransport};
+
+    let config = RaftConfig::new(1, Membership::default(), 1);
+    let transport = std::sync::Arc::new(RpcTransport::new("new", 1, &std::collections::BTreeMap::new()));
+    let (raft, _applied) = RaftHandle::start("new", config, Memory::default().open(), transport).unwrap();
+    raft.problems().report(1, ProblemKind::Waiting, "this node waits to be added".to_owned());
+    assert!(soon(raft.found(Membership::from_voters([1]))).await);
+    soon(raft.membership().wait_for(|known| known.is_member)).await.unwrap();
+    assert_eq!(raft.problems().all(), None);
+}
