@@ -24,6 +24,10 @@ struct Friendly;
 #[traitwire::service]
 impl Greeter for Friendly {
     async fn greet(&self, args: Person) -> RpcResult<String> {
+        // The server that is written by hand has no option `validate`.
+        if args.name.len() > 200 {
+            return Err(RpcError::invalid_argument("`name` must have at most 200 bytes"));
+        }
         Ok(format!("Hello, {}!", args.name))
     }
 }

@@ -4,10 +4,16 @@
 use std::collections::BTreeMap;
 
 /// Named counters.
-#[traitwire::service(prefix = "counter", replicated, grpc = "counter.v1")]
+#[traitwire::service(prefix = "counter", replicated, validate, grpc = "counter.v1")]
 trait Counter {
     /// Adds to a counter and returns its new value.
-    fn add(&mut self, #[rpc(field = 1)] name: String, #[rpc(field = 2)] by: i64) -> i64;
+    fn add(
+        &mut self,
+        #[rpc(field = 1)]
+        #[schemars(length(max = 200))]
+        name: String,
+        #[rpc(field = 2)] by: i64,
+    ) -> i64;
 
     /// Reads a counter; null if nothing was ever added to it.
     fn value(&self, #[rpc(field = 1)] name: &str) -> Option<i64>;

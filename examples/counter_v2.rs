@@ -4,9 +4,16 @@ use std::collections::BTreeMap;
 
 use traitwire_raft::rsm::ApplyContext;
 
-#[traitwire::service(prefix = "counter", replicated, grpc = "counter.v1", version = 2)]
+#[traitwire::service(prefix = "counter", replicated, validate, grpc = "counter.v1", version = 2)]
 trait Counter {
-    fn add(&mut self, cx: &ApplyContext, #[rpc(field = 1)] name: String, #[rpc(field = 2)] by: i64) -> i64;
+    fn add(
+        &mut self,
+        cx: &ApplyContext,
+        #[rpc(field = 1)]
+        #[schemars(length(max = 200))]
+        name: String,
+        #[rpc(field = 2)] by: i64,
+    ) -> i64;
 
     fn value(&self, #[rpc(field = 1)] name: &str) -> Option<i64>;
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use traitwire::RpcResult;
 
 /// Greets people.
-#[traitwire::service(prefix = "greeter")]
+#[traitwire::service(prefix = "greeter", validate)]
 pub trait Greeter: Send + Sync {
     /// Greets somebody by name.
     #[rpc(read_only, timeout = "1s")]
@@ -17,6 +17,7 @@ pub trait Greeter: Send + Sync {
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Person {
     /// The person's name.
+    #[schemars(length(max = 200))]
     pub name: String,
 }
 

@@ -16,7 +16,7 @@ use traitwire_raft::table::{Table, TableSet};
 trait Jobs {
     /// Adds a job and returns its number.
     #[rpc(tool)]
-    fn add(&mut self, cx: &JobsContext, task: String) -> u64;
+    fn add(&mut self, cx: &JobsContext, #[rpc(check = check_size)] task: String) -> u64;
 
     /// Takes the oldest free job, if there is one. It becomes free again if it is not finished within `seconds`.
     #[rpc(frees_space, tool)]
@@ -24,7 +24,13 @@ trait Jobs {
 
     /// Finishes a job, by the `number` and `attempt` that `take` has returned. Only the worker that has it can.
     #[rpc(frees_space, tool)]
-    fn finish(&mut self, cx: &JobsContext, number: u64, attempt: u32, result: String) -> Result<(), JobError>;
+    fn finish(
+        &mut self,
+        cx: &JobsContext,
+        number: u64,
+        attempt: u32,
+        #[rpc(check = check_size)] result: String,
+    ) -> Result<(), JobError>;
 
     /// Frees a job that is late.
     #[rpc(timer)]
@@ -43,6 +49,16 @@ trait Jobs {
     /// Removes a result from the outbox. Only the nodes themselves can.
     #[rpc(frees_space)]
     fn delivered(&mut self, cx: &ApplyContext, number: u64);
+}
+
+/// The largest task or result.
+const TEXT_BYTES_MAX: usize = 2 << 20;
+
+fn check_size(text: &str) -> RpcResult<()> {
+    if text.len() > TEXT_BYTES_MAX {
+        return Err(RpcError::invalid_argument(format!("a task or a result has at most {TEXT_BYTES_MAX} bytes")));
+    }
+    Ok(())
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -217,6 +233,7 @@ async fn a_late_job_goes_to_the_next_worker() {
     assert_eq!(server.take_events(), [JobEvent::Added(number), JobEvent::Taken(number), JobEvent::Late(number)]);
     assert!(matches!(jobs.finish(number, 1, "done".to_owned()).await, Err(JobError::NotYours)));
     assert_eq!(jobs.take(60).await.unwrap().unwrap().attempt, 2);
+    assert!(jobs.add("x".repeat(TEXT_BYTES_MAX + 1)).await.unwrap_err().message().contains("at most"));
 }
 
 /// Later releases must run the calls of this one as it does.

@@ -30,7 +30,7 @@ enum LedgerError {
     /// This cluster is not the home of the tenant.
     #[rpc(code = "failed_precondition", not_executed)]
     WrongCluster,
-    /// The name of the tenant is too long.
+    /// The name of the tenant has more than 64 bytes.
     #[rpc(code = "invalid_argument", not_executed)]
     LongName,
     /// The tenant has no such account.

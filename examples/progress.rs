@@ -15,10 +15,10 @@ use traitwire::stream::{self, RpcStream};
 use traitwire::{Code, HttpServer, RpcError, RpcResult};
 
 /// Jobs that take a while.
-#[traitwire::service(prefix = "jobs")]
+#[traitwire::service(prefix = "jobs", validate)]
 trait Jobs: Send + Sync {
     /// Starts a job and returns its number.
-    async fn start(&self, steps: u32) -> RpcResult<usize>;
+    async fn start(&self, #[schemars(range(max = 1_000))] steps: u32) -> RpcResult<usize>;
 
     /// Follows a job until it is done.
     #[rpc(read_only, resume(after = step))]
@@ -32,6 +32,9 @@ struct Progress {
     steps: u32,
 }
 
+/// The server forgets no job.
+const JOBS_MAX: usize = 100_000;
+
 /// For each job, the number of steps and how many are done.
 #[derive(Default)]
 struct Running(Mutex<Vec<(u32, watch::Receiver<u32>)>>);
@@ -39,6 +42,10 @@ struct Running(Mutex<Vec<(u32, watch::Receiver<u32>)>>);
 #[traitwire::service]
 impl Jobs for Running {
     async fn start(&self, steps: u32) -> RpcResult<usize> {
+        let mut jobs = self.0.lock().map_err(|_| RpcError::internal("another call has panicked"))?;
+        if jobs.len() >= JOBS_MAX {
+            return Err(RpcError::resource_exhausted(format!("the server keeps at most {JOBS_MAX} jobs")));
+        }
         let (done, follower) = watch::channel(0);
         tokio::spawn(async move {
             for step in 1..=steps {
@@ -46,7 +53,6 @@ impl Jobs for Running {
                 done.send_replace(step);
             }
         });
-        let mut jobs = self.0.lock().map_err(|_| RpcError::internal("another call has panicked"))?;
         jobs.push((steps, follower));
         Ok(jobs.len() - 1)
     }

@@ -36,6 +36,9 @@ use traitwire_raft_core::{ApplyStream, RaftError, RaftHandle, RpcTransport};
 /// The name of the cluster that all nodes of this example belong to.
 const CLUSTER: &str = "log";
 
+/// The most indices that one call of `list` covers.
+const LIMIT_MAX: u64 = 10_000;
+
 /// A list of records that only grows.
 #[traitwire::service(prefix = "log")]
 trait Log: Send + Sync {
@@ -132,6 +135,9 @@ impl Log for Node {
     }
 
     async fn list(&self, after: u64, limit: u64) -> RpcResult<Page> {
+        if limit > LIMIT_MAX {
+            return Err(RpcError::invalid_argument(format!("`limit` must be at most {LIMIT_MAX}, not {limit}")));
+        }
         let records = self.records.lock();
         let up_to = after.saturating_add(limit).min(records.applied).max(after);
         let page = records.by_index.range((Bound::Excluded(after), Bound::Included(up_to)));

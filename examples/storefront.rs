@@ -30,6 +30,9 @@ const FRONT_END: &str = "http://localhost:5173";
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Each session and each order keeps the name of its user.
+const NAME_BYTES_MAX: usize = 200;
+
 /// The orders of the user who is signed in.
 #[traitwire::service(prefix = "orders")]
 trait Orders: Send + Sync {
@@ -111,9 +114,12 @@ fn session_token(request: &Request) -> Option<&str> {
 }
 
 /// Signs anybody in by name. A real application checks a password, and takes the token from a secure generator.
-async fn log_in(State(state): State<AppState>, name: String) -> impl IntoResponse {
+async fn log_in(State(state): State<AppState>, name: String) -> RpcResult<impl IntoResponse> {
+    if name.len() > NAME_BYTES_MAX {
+        return Err(RpcError::invalid_argument(format!("a name has at most {NAME_BYTES_MAX} bytes")));
+    }
     let token = state.database.open_session(User { name });
-    [(header::SET_COOKIE, format!("session={token}; HttpOnly; SameSite=Lax"))]
+    Ok([(header::SET_COOKIE, format!("session={token}; HttpOnly; SameSite=Lax"))])
 }
 
 fn application(state: AppState) -> anyhow::Result<(Router, HttpService)> {

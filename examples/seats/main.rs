@@ -6,6 +6,7 @@
 mod first;
 mod fourth;
 mod mistakes;
+mod names;
 mod reworded;
 mod second;
 mod third;

@@ -11,16 +11,26 @@ use traitwire::{RpcError, RpcResult, ServiceError};
 const LIMIT_CENTS: u64 = 50_000;
 
 /// As at real providers, each call has an idempotency key, and a copy gets the first answer.
-#[traitwire::service(prefix = "provider")]
+#[traitwire::service(prefix = "provider", validate)]
 pub(crate) trait Provider: Send + Sync {
     /// Charges a customer's card.
-    async fn charge(&self, key: String, customer: String, cents: u64) -> Result<Payment, ChargeError>;
+    async fn charge(
+        &self,
+        #[schemars(length(max = 64))] key: String,
+        #[schemars(length(max = 200))] customer: String,
+        cents: u64,
+    ) -> Result<Payment, ChargeError>;
 
     /// The payment with this key. If there is none, there never will be: a charge that is still on its way is declined.
-    async fn settle(&self, key: String) -> RpcResult<Option<Payment>>;
+    async fn settle(&self, #[schemars(length(max = 64))] key: String) -> RpcResult<Option<Payment>>;
 
     /// Sends a mail.
-    async fn mail(&self, key: String, to: String, text: String) -> RpcResult<()>;
+    async fn mail(
+        &self,
+        #[schemars(length(max = 64))] key: String,
+        #[schemars(length(max = 200))] to: String,
+        #[schemars(length(max = 10_000))] text: String,
+    ) -> RpcResult<()>;
 }
 
 /// The provider's record of a charge.

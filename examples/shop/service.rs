@@ -8,18 +8,24 @@ use traitwire_raft::table::{Table, TableSet};
 use super::provider::{ChargeError, Payment};
 
 /// A shop that takes an order, charges it, and sends a receipt.
-#[traitwire::service(prefix = "shop", replicated, atomic)]
+#[traitwire::service(prefix = "shop", replicated, atomic, validate)]
 pub(crate) trait Shop {
     /// Adds to the stock of an item, and sets its price.
-    fn stock(&mut self, item: String, count: u32, cents: u32);
+    fn stock(&mut self, #[schemars(length(max = 64))] item: String, count: u32, cents: u32);
 
     /// Reserves one of each item, and charges the customer. The caller chooses the id, so it can ask about the order
     /// even if the reply is lost.
-    fn order(&mut self, cx: &ShopContext, id: String, customer: String, items: Vec<String>) -> Result<(), ShopError>;
+    fn order(
+        &mut self,
+        cx: &ShopContext,
+        #[schemars(length(max = 64))] id: String,
+        #[schemars(length(max = 200))] customer: String,
+        #[schemars(length(max = 100), inner(length(max = 64)))] items: Vec<String>,
+    ) -> Result<(), ShopError>;
 
     /// The order with this id.
     #[rpc(live)]
-    fn get(&self, id: &str) -> Option<Order>;
+    fn get(&self, #[schemars(length(max = 64))] id: &str) -> Option<Order>;
 
     /// The ids of a customer's orders: the first 100 from an id on.
     fn orders_of(&self, customer: String, #[rpc(default)] from: String) -> Vec<String>;

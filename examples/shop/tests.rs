@@ -39,6 +39,16 @@ async fn a_charge_without_an_answer_is_settled_by_its_key() {
     assert_eq!(shop.revenue().await.unwrap(), 450);
 }
 
+#[tokio::test]
+async fn an_order_that_is_too_large_is_refused_with_the_limit() {
+    let server = ShopServer::local(Books::default()).with_tasks(provider());
+    let shop = ShopStub::new(server.client());
+    for (customer, items, limit) in [("a".repeat(40_000), 1, "200"), ("ada".to_owned(), 101, "100")] {
+        let refused = shop.order("a1".to_owned(), customer, vec!["tea".to_owned(); items]).await;
+        assert!(format!("{refused:?}").contains(&format!("must have at most {limit}")), "{refused:?}");
+    }
+}
+
 #[test]
 fn the_service_holds() {
     check::<ShopCalls<Books>>(Books::default).invariants(Books::invariants()).run();

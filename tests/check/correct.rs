@@ -24,6 +24,7 @@ mod examples {
 #[allow(dead_code, reason = "only the last release runs")]
 mod seats {
     pub(super) mod fourth;
+    mod names;
     mod reworded;
     mod third;
 }

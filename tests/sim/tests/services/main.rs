@@ -25,6 +25,7 @@ mod seats {
     pub(crate) mod first;
     pub(crate) mod fourth;
     pub(crate) mod mistakes;
+    mod names;
     pub(crate) mod reworded;
     pub(crate) mod second;
     pub(crate) mod third;

@@ -105,7 +105,7 @@ async fn a_full_store_outlives_watchers_a_backup_and_a_crash() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: fills the memory"]
 async fn a_full_state_that_serde_saves_outlives_a_backup_and_a_crash() {
-    for (count, bytes) in [(1, 300_000), (200, 5)] {
+    for (count, bytes) in [(1_000, 180), (200, 5)] {
         let machines = start(example("counter")).await;
         let add = |round, number| json!({ "name": format!("{round}.{number}") + &"x".repeat(bytes), "by": 7 });
         let url = machines.url(1);
