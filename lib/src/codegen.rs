@@ -53,7 +53,7 @@ pub use streams::{
     Position, Streams, answer_with_items, answer_with_stream, answer_with_stream_typed, ask_for_stream,
     ask_for_stream_typed, last_position, position_of, set_position,
 };
-pub use task::{GivenByTask, TaskOutcome, assert_given_by_task, failed_call, failed_outcome};
+pub use task::{GivenByTask, TaskOutcome, assert_given_by_task, failed_call, failed_outcome, hidden_error};
 
 /// Emits its content if this crate has the feature `testing`.
 #[cfg(feature = "testing")]

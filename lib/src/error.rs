@@ -92,6 +92,8 @@ pub(crate) enum Cause {
     Other,
     /// The method has panicked.
     Panic,
+    /// It stands for an error whose text is only in the log.
+    Hidden,
     /// The arguments do not fit the method, so it has not run.
     Misfit,
     /// The method has returned it for an earlier call with the same idempotency key.
@@ -248,7 +250,11 @@ impl RpcError {
     #[doc(hidden)]
     #[must_use]
     pub fn settled_if(self, has_key: bool) -> Self {
-        if has_key && self.inner.cause.0 == Cause::Other { self.with_cause(Cause::Outcome) } else { self }
+        if has_key && matches!(self.inner.cause.0, Cause::Other | Cause::Hidden) {
+            self.with_cause(Cause::Outcome)
+        } else {
+            self
+        }
     }
 
     /// Whether a TLS handshake was refused, so that another attempt will fail too unless a certificate changes.
@@ -287,7 +293,6 @@ impl RpcError {
         self
     }
 
-    #[cfg(feature = "testing")]
     pub(crate) fn cause(&self) -> Cause {
         self.inner.cause.0
     }

@@ -191,8 +191,10 @@ pub use crate::rows::key_kinds::{DeclaredState, WithoutDefault};
 #[doc(hidden)]
 pub use crate::rsm::machine::savepoint::{CannotFail, Returning, atomically, run_fallible_timer, run_timer};
 #[doc(hidden)]
-pub use crate::rsm::machine::task::{Attempted, TaskFunction, TaskType, Worker, task_function};
+pub use crate::rsm::machine::task::{Attempted, TaskFunction, TaskType, task_function};
 pub use crate::rsm::machine::task::{OUTCOME_BYTES_MAX, Task};
+#[doc(hidden)]
+pub use crate::rsm::machine::worker::Worker;
 pub use traitwire_raft_client::replicated::{CONSISTENCY, ConnectStub, Consistency, Emitted};
 
 /// The methods of replicated services over their state. `#[traitwire::service(replicated)]` generates the

@@ -425,7 +425,7 @@ impl DynRsm {
     }
 
     /// The functions of the tasks, if the state machine has any.
-    pub(crate) fn worker(&self) -> Option<&machine::task::Worker> {
+    pub(crate) fn worker(&self) -> Option<&machine::worker::Worker> {
         self.leader.worker.as_ref()
     }
 

@@ -8,7 +8,7 @@ use traitwire_schema::MethodDescriptor;
 
 use super::bounds::{FromFailedCall, Method};
 use super::status::Status;
-use crate::error::{RpcError, embedded};
+use crate::error::{Cause, RpcError, embedded};
 use crate::json::encode;
 
 /// The error inside the variant for failed calls. Any other variant is handed back, even one that holds an
@@ -25,6 +25,11 @@ pub fn failed_call<M: Method<INDEX>, const INDEX: usize>(
     // Encoding finds nothing in a variant with `#[serde(skip)]`, and not every type has a conversion.
     let (_, inside) = embedded::encode(method, || encode::typed(&error));
     Ok(inside.or_else(|| status(error)).unwrap_or(sample))
+}
+
+/// What stands for `error` if that is a hidden variant, whose text this logs.
+pub fn hidden_error<E>(status: Status<E>, error: E) -> Option<RpcError> {
+    status(error).filter(|shown| shown.cause() == Cause::Hidden)
 }
 
 /// An outcome as the log has it: a `Result`, or a failed call. That has a form of its own, since the variant for it

@@ -54,6 +54,11 @@ impl Foreign {
         let retry_after = retry_after(headers, SystemTime::now()).unwrap_or_default();
         Self { refusal: Some(Refusal::of(status)), retry_after }
     }
+
+    /// What is left if the answer turns out to be a server's own.
+    pub(crate) fn without_refusal(self) -> Self {
+        Self { refusal: None, ..self }
+    }
 }
 
 impl RpcError {
@@ -69,13 +74,13 @@ impl RpcError {
         self.inner.foreign.0.refusal
     }
 
-    /// How long such an answer has asked to wait.
-    #[doc(hidden)]
+    /// How long the answer has asked to wait, by its header `Retry-After`. Zero if it has not.
     pub fn retry_after(&self) -> Duration {
         self.inner.foreign.0.retry_after
     }
 
-    #[doc(hidden)]
+    /// Notes how long a provider has asked to wait. A task whose worker returns this error waits at least that long for
+    /// its next attempt. A server does not send it to its callers.
     #[must_use]
     pub fn with_retry_after(mut self, wait: Duration) -> Self {
         self.inner.foreign.0.retry_after = wait;

@@ -67,5 +67,5 @@ pub fn log_and_hide(code: Code, text: impl FnOnce() -> String) -> RpcError {
     if let Some(suppressed) = THROTTLE.permit() {
         tracing::error!(suppressed, "a call failed: {}", brief(text()));
     }
-    RpcError::new(code, "an internal error; see the server's log")
+    RpcError::new(code, "an internal error; see the server's log").with_cause(super::Cause::Hidden)
 }

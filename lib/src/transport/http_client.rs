@@ -401,7 +401,10 @@ pub(super) async fn error_from_response(response: Response, max_bytes: usize) ->
     };
     let is_replayed = response.headers().contains_key(&IDEMPOTENT_REPLAYED);
     match read_body(response, max_bytes).await {
-        Ok(body) => serde_json::from_slice(&body).unwrap_or_else(|_| answered(&quoted(&body))).replayed_if(is_replayed),
+        Ok(body) => match serde_json::from_slice::<RpcError>(&body) {
+            Ok(own) => own.made_of(foreign.without_refusal()).replayed_if(is_replayed),
+            Err(_) => answered(&quoted(&body)).replayed_if(is_replayed),
+        },
         // A node's own answer may have been cut short.
         Err(error) => {
             answered(&format!(", and its error cannot be read: {}", error.message())).made_of(Foreign::default())

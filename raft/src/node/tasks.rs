@@ -12,13 +12,13 @@ use traitwire::prometheus_client::metrics::counter::ConstCounter;
 use traitwire::prometheus_client::metrics::gauge::ConstGauge;
 
 use crate::rsm::DynRsm;
-use crate::rsm::machine::task::{ATTEMPT_RESULTS, WorkedTask};
+use crate::rsm::machine::worker::{ATTEMPT_RESULTS, WorkedTask};
 
 /// Tasks *pile up* once one has waited this long for a place.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// A `then` that starts its task again hides the failures from the log. So the tasks of a method also *keep failing*
-/// once all attempts of the leader have failed for this long.
+/// The log does not show failures that are spread over many tasks, or threads that stay blocked. So the tasks of a
+/// method also *keep failing* once all attempts of the leader have failed for this long.
 const FAILING_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The tasks of one method, at one moment.
@@ -48,7 +48,7 @@ impl Backlog {
                 failed: own.failed,
                 troubled: own.troubled,
                 last_error: own.last_error.clone(),
-                wait: Duration::from_millis(first_waiting.map_or(0, |task| now_ms.saturating_sub(task.due_ms))),
+                wait: Duration::from_millis(first_waiting.map_or(0, |task| now_ms.saturating_sub(task.begins_ms()))),
             }
         });
         if !backlog.wait.is_zero() && (rsm.is_paused(method) || rsm.waits_for_memory(declared)) {

@@ -44,7 +44,7 @@ impl Outcomes {
             (1, Some(error)) => self.result("Err", error, random.u64(..), arguments),
             _ => self.result("Ok", &self.reply, random.u64(..), arguments),
         };
-        made.unwrap_or_else(|| Attempted::Refused(Err(self.declared.given_up("the failure is made up"))))
+        made.unwrap_or_else(|| Attempted::GivenUp(self.declared.given_up("the failure is made up")))
     }
 
     fn result(&self, variant: &str, document: &Document, seed: u64, arguments: &str) -> Option<Attempted> {
@@ -52,10 +52,10 @@ impl Outcomes {
         generator.remember(&serde_json::from_str(arguments).unwrap_or_default(), Origin::Caller);
         for _ in 0..TRIES_MAX {
             let json = json!({ variant: generator.value(document).ok()? }).to_string();
-            // A failed call is tried again, and never is an outcome as it stands.
+            // A failed call is tried again, and a result that cannot be stored never reaches `then`.
             match (self.declared.read_result)(self.declared.method, &json) {
-                Some(Attempted::Failed(_)) | None => {}
-                Some(attempted) => return Some(attempted),
+                Some(attempted @ (Attempted::Succeeded(Ok(_)) | Attempted::Refused(Ok(_)))) => return Some(attempted),
+                Some(_) | None => {}
             }
         }
         None
@@ -77,7 +77,7 @@ pub fn made_up_function(declared: TaskType, seed: u64) -> TaskFunction {
         let seed = Digest::hash(seed, format!("{} {}", declared.method.name, task.key()).as_bytes());
         let mut random = Rng::with_seed(seed ^ u64::from(task.attempt()));
         let attempted = if task.attempt() == 1 && random.u8(..4) == 0 {
-            Attempted::Failed("the failure is made up".to_owned())
+            Attempted::failed("the failure is made up")
         } else {
             outcomes.lock().make(seed, arguments)
         };

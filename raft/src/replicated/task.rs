@@ -9,8 +9,9 @@ use traitwire_raft_client::replicated::call::member;
 
 use super::Replicated;
 use crate::rsm::ApplyContext;
-use crate::rsm::machine::task::{TaskFunction, Worker};
+use crate::rsm::machine::task::TaskFunction;
 use crate::rsm::machine::task_id::task_id;
+use crate::rsm::machine::worker::Worker;
 
 /// Services whose tasks a `W` can run. For a trait `Shop` with tasks, `W` implements the generated trait `ShopTasks`.
 /// For several services on one log, it implements that of each.

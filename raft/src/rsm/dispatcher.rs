@@ -12,11 +12,12 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
-use traitwire::log::{Excerpt, LogThrottle, brief};
+use traitwire::log::{Excerpt, LogThrottle};
 
-use super::effects::{Effects, EndedAttempt, StoredTask, TaskNumber};
-use super::machine::task::{Attempted, Task, TaskType, Verdict, WorkedTask, Worker};
+use super::effects::{Effects, EndedAttempt, Restart, StoredTask, TaskNumber};
+use super::machine::task::{Attempted, Task, TaskType, Verdict};
 use super::machine::task_id::StoredKey;
+use super::machine::worker::{Executor, WorkedTask, Worker};
 use crate::rules;
 
 /// A method begins no attempt while this many of its outcomes, or this many bytes of them, are not in the log.
@@ -63,23 +64,32 @@ pub(crate) trait TaskLog: Send + Sync {
     fn write(&self, attempts: Vec<EndedAttempt>) -> BoxFuture<'_, bool>;
 }
 
-/// Makes one attempt, and decides what becomes of the task. One that fails takes at least `failure_time_min`.
-pub(crate) async fn attempt(worked: &WorkedTask, task: &StoredTask, failure_time_min: Duration) -> EndedAttempt {
-    let began = Instant::now();
+/// Makes one attempt for a test, on its runtime, and decides what becomes of the task.
+pub(crate) async fn attempt(worked: &WorkedTask, task: &StoredTask) -> EndedAttempt {
+    let attempted = call(worked, task, Executor::Caller).await;
+    decide(&worked.declared, task, attempted)
+}
+
+async fn call(worked: &WorkedTask, task: &StoredTask, executor: Executor) -> Attempted {
     let attempt = task.attempt();
     let key = rules::effects::key_of_attempt(StoredKey::parse(&task.id).key, attempt);
-    let attempted = worked.attempt(Task::new(&key).with_attempt(attempt), task.arguments()).await;
-    if let Attempted::Failed(error) = &attempted {
-        if let Some(suppressed) = FAILURE_LOG.permit() {
-            let method = task.method();
-            let error = brief(error);
-            tracing::warn!(method, key = %Excerpt(&key), attempt, suppressed, "an attempt has failed: {error}");
-        }
-        if !failure_time_min.is_zero() {
-            sleep_until(began + failure_time_min).await;
-        }
+    worked.attempt(Task::new(key).with_attempt(attempt), task.arguments(), executor).await
+}
+
+/// Decides what becomes of a task, and logs a failure.
+fn decide(declared: &TaskType, task: &StoredTask, attempted: Attempted) -> EndedAttempt {
+    let attempt = task.attempt();
+    let failure = if matches!(attempted, Attempted::Failed { .. }) { attempted.error() } else { None };
+    let verdict = declared.verdict(attempted, attempt, fastrand::f64());
+    let error = if let Verdict::Fail { error } = &verdict { Some(error) } else { failure.as_ref() };
+    if let Some(error) = error
+        && let Some(suppressed) = FAILURE_LOG.permit()
+    {
+        let method = task.method();
+        let key = Excerpt(StoredKey::parse(&task.id).key);
+        tracing::warn!(method, %key, attempt, suppressed, "an attempt has failed: {error}");
     }
-    EndedAttempt { task: task.number, attempt, verdict: worked.declared.verdict(attempted, attempt, fastrand::f64()) }
+    EndedAttempt { task: task.number, attempt, verdict }
 }
 
 /// An attempt that has ended, and is not in the log yet.
@@ -88,6 +98,8 @@ struct Unwritten {
     method: usize,
     task: Arc<StoredTask>,
     ended: EndedAttempt,
+    /// What applies if its `then` starts it again.
+    restart: Option<Restart>,
 }
 
 impl Unwritten {
@@ -126,6 +138,7 @@ impl Load {
 struct Dispatcher<'a> {
     worker: &'a Worker,
     log: &'a dyn TaskLog,
+    executor: Executor,
     /// In the order of the worker's tasks.
     loads: Vec<Load>,
     attempts: JoinSet<Unwritten>,
@@ -137,10 +150,11 @@ struct Dispatcher<'a> {
 }
 
 /// Runs the tasks until it is dropped, which also drops their attempts.
-pub(crate) async fn dispatch(worker: &Worker, log: &dyn TaskLog) -> Infallible {
+pub(crate) async fn dispatch(worker: &Worker, log: &dyn TaskLog, executor: Executor) -> Infallible {
     let mut dispatcher = Dispatcher {
         worker,
         log,
+        executor,
         loads: worker.tasks().iter().map(|_| Load::default()).collect(),
         attempts: JoinSet::new(),
         unwritten: VecDeque::new(),
@@ -209,8 +223,8 @@ impl Dispatcher<'_> {
             effects.read_tasks(|tasks| {
                 let pending = tasks.of_method(name).into_iter().flat_map(|own| own.pending());
                 for task in pending.filter(|task| !load.begun.contains(&task.number)).take(room) {
-                    if task.due_ms > now_ms {
-                        wait = Duration::from_millis(task.due_ms - now_ms);
+                    if task.begins_ms() > now_ms {
+                        wait = Duration::from_millis(task.begins_ms() - now_ms);
                         break;
                     }
                     due.push(task.clone());
@@ -228,13 +242,27 @@ impl Dispatcher<'_> {
         load.begun.insert(task.number);
         load.running += 1;
         let worker = self.worker.clone();
+        let executor = self.executor;
         self.attempts.spawn(async move {
-            let ended = attempt(&worker.tasks()[method], &task, FAILURE_TIME_MIN).await;
-            Unwritten { method, task, ended }
+            let worked = &worker.tasks()[method];
+            let began = Instant::now();
+            let attempted = call(worked, &task, executor).await;
+            let has_failed = matches!(attempted, Attempted::Failed { .. });
+            let restart = Restart::after(&worked.declared, &task, &attempted, began.elapsed());
+            let ended = decide(&worked.declared, &task, attempted);
+            if has_failed {
+                sleep_until(began + FAILURE_TIME_MIN).await;
+            }
+            Unwritten { method, task, ended, restart }
         });
     }
 
-    fn note_end(&mut self, unwritten: Unwritten) {
+    fn note_end(&mut self, mut unwritten: Unwritten) {
+        if let Some(restart) = unwritten.restart.take()
+            && matches!(unwritten.ended.verdict, Verdict::Then { .. })
+        {
+            self.log.effects().expect_then(&unwritten.task, restart);
+        }
         let load = &mut self.loads[unwritten.method];
         load.running -= 1;
         load.unwritten_bytes += unwritten.bytes();

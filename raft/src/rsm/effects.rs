@@ -7,6 +7,7 @@
 mod events;
 mod listing;
 mod log;
+mod restarts;
 mod rules;
 mod saved;
 mod tasks;
@@ -27,6 +28,7 @@ pub(super) use self::events::Events;
 pub(crate) use self::events::item_json;
 pub(super) use self::listing::TimerCursor;
 pub use self::log::{EventLog, events_gone};
+pub(super) use self::restarts::Restart;
 #[cfg(feature = "cli")]
 pub(super) use self::saved::SavedCall;
 pub(super) use self::saved::{EffectsHeader, RecordReader};
@@ -37,7 +39,7 @@ pub(crate) use self::timers::{OverdueTimer, Queue, Timer};
 use self::timers::{UnrunnableTimers, method_of};
 use super::InvalidInput;
 use super::machine::context::{ApplyContext, Effect};
-use super::machine::task_id::TakenIds;
+use super::machine::task_id::{TakenIds, is_task_id};
 use super::machine::timer_turn::TimerTurn;
 use crate::services::raft::Index;
 use crate::services::rsm::TimerCount;
@@ -321,6 +323,18 @@ impl Effects {
                 rules::end_attempt(timers, ended, now_ms);
             }
         });
+    }
+
+    /// Notes the pace that applies if the `then` of this task starts it again.
+    pub(super) fn expect_then(&self, task: &StoredTask, restart: Restart) {
+        self.0.timers.lock().tasks.expect_then(task, restart);
+    }
+
+    /// Notes that the timer with this key has run. If it was a `then` and has started its own task, that is paced.
+    pub(super) fn note_timer_run(&self, key: &str) {
+        if is_task_id(key) {
+            self.0.timers.lock().tasks.pace_restart(key);
+        }
     }
 
     /// Gives the failed tasks all their attempts again, from this log time on.

@@ -33,7 +33,7 @@ use tokio::time::{sleep, timeout_at};
 
 use self::poll::ReportPoll;
 use super::log::decision::Decision;
-use super::machine::task::Worker;
+use super::machine::worker::Worker;
 use super::state::dyn_machine::MachineType;
 use super::state::lock::StateLock;
 use super::state::{AppliedState, StateHandles};

@@ -15,5 +15,7 @@ pub(crate) mod task;
 pub(crate) mod task_id;
 pub(super) mod timer_turn;
 pub(crate) mod version;
+pub(crate) mod worker;
+mod worker_threads;
 #[cfg_attr(not(feature = "tables"), allow(dead_code, reason = "only tables write rows"))]
 pub(crate) mod written;

@@ -172,10 +172,11 @@ impl Runner {
             self.successors = cx.read_effects(scheduled_methods);
         }
         self.had_effects = matches!(result, Ok(Ok(_))) && self.effects.carry_out(cx);
-        if let Step::Timer(timer) = step
-            && matches!(&result, Ok(Ok(reply)) if reply.is_error())
-        {
-            self.effects.put_back(timer, Queue::Failed, cx.time_ms());
+        if let Step::Timer(timer) = step {
+            self.effects.note_timer_run(timer.key());
+            if matches!(&result, Ok(Ok(reply)) if reply.is_error()) {
+                self.effects.put_back(timer, Queue::Failed, cx.time_ms());
+            }
         }
         Ran { result, meter }
     }

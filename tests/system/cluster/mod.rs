@@ -3,6 +3,7 @@
 mod archive;
 mod backup;
 mod balancers;
+mod blocked_worker;
 mod bounds;
 mod degraded;
 mod engine;

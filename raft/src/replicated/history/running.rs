@@ -17,8 +17,9 @@ use crate::replicated::machine::MachineAccess;
 use crate::rsm::dispatcher::attempt;
 use crate::rsm::effects::{EndedAttempt, StoredTask, TaskState, Timer};
 use crate::rsm::machine::digest::Sums;
-use crate::rsm::machine::task::{Verdict, Worker};
+use crate::rsm::machine::task::Verdict;
 use crate::rsm::machine::version::Versions;
+use crate::rsm::machine::worker::Worker;
 use crate::rsm::runner::{Rules, RunDigests, Runner, Step};
 use crate::rsm::{ApplyContext, Digest, DynMachine, Parts, Tree};
 use crate::services::raft::SnapshotBytes;
@@ -236,7 +237,7 @@ impl Recorder {
         for _ in 0..ATTEMPTS_PER_CALL_MAX {
             let Some(task) = self.recording.lock().runner.oldest_pending_task() else { break };
             let worked = worker.tasks().iter().find(|worked| worked.declared.method.name == task.method());
-            let ended = attempt(worked.expect("this binary has started it"), &task, Duration::ZERO).await;
+            let ended = attempt(worked.expect("this binary has started it"), &task).await;
             let Recording { runner, lines } = &mut *self.recording.lock();
             runner.record_attempt(lines, &task.id, ended)?;
         }

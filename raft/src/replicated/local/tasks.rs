@@ -2,14 +2,14 @@
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
 use super::LocalNode;
 use crate::rsm::dispatcher::{TaskLog, attempt, dispatch};
 use crate::rsm::effects::{Effects, EndedAttempt, StoredTask};
-use crate::rsm::machine::task::{TaskType, WorkedTask, Worker};
+use crate::rsm::machine::task::TaskType;
+use crate::rsm::machine::worker::{Executor, WorkedTask, Worker};
 
 /// A `then` may keep starting tasks. After this many attempts, a test gets control back.
 const ATTEMPTS_PER_RUN_MAX: usize = 100_000;
@@ -20,7 +20,7 @@ impl LocalNode {
         for count in 0..ATTEMPTS_PER_RUN_MAX {
             let Some((worked, task)) = self.first_due_task(worker) else { return count };
             let panics_before = worked.panic_count.load(Ordering::Relaxed);
-            self.end_attempts(&[attempt(worked, &task, Duration::ZERO).await]);
+            self.end_attempts(&[attempt(worked, &task).await]);
             // Otherwise, a failed assertion in a mock would only be a failed attempt.
             let has_panicked = worked.panic_count.load(Ordering::Relaxed) > panics_before;
             assert!(!has_panicked, "the function of `{}` has panicked", worked.declared.method.name);
@@ -54,7 +54,7 @@ impl LocalNode {
         let log = LocalLog { node: Arc::downgrade(self), effects: self.effects.clone() };
         async move {
             match &worker {
-                Some(worker) => match dispatch(worker, &log).await {},
+                Some(worker) => match dispatch(worker, &log, Executor::Caller).await {},
                 None => std::future::pending().await,
             }
         }

@@ -3,18 +3,24 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use traitwire::log::{Excerpt, LogThrottle};
 use traitwire_raft_client::replicated::call::first_member;
 
+use super::restarts::{Ended, Restart};
 use crate::rsm::machine::task::Verdict;
+use crate::rsm::machine::task_id::StoredKey;
 use crate::services::raft::Index;
 
 /// About how much memory a task takes besides its texts.
 const OVERHEAD_BYTES: u64 = 288;
 
-/// A task *keeps failing* from this many failures on. One or two are usual when a provider restarts.
+/// A task *keeps failing* from this many failures or restarts on. One or two are usual when a provider restarts.
 const TROUBLED_FAILURES: u32 = 3;
+
+static RESTART_LOG: LogThrottle = LogThrottle::new(Duration::from_secs(1));
 
 /// Tells a task from all others, also from a later one with the same key. Entries and snapshots hold this.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -41,6 +47,9 @@ pub(crate) struct StoredTask {
     /// It has the form of a command. A snapshot holds it apart, without escapes.
     #[serde(skip)]
     pub(crate) call: String,
+    /// Set if the `then` of its predecessor has started it, and this node has made the last attempt of that.
+    #[serde(skip)]
+    pub(crate) restart: Option<Arc<Restart>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -73,6 +82,19 @@ impl StoredTask {
     /// The number of its next attempt.
     pub(crate) fn attempt(&self) -> u32 {
         self.failures.saturating_add(1)
+    }
+
+    /// The log time from which its next attempt may begin at this node.
+    pub(crate) fn begins_ms(&self) -> u64 {
+        match &self.restart {
+            Some(restart) if self.failures == 0 => self.due_ms.saturating_add(restart.wait_ms),
+            Some(_) | None => self.due_ms,
+        }
+    }
+
+    fn keeps_failing(&self) -> bool {
+        let restarts = self.restart.as_ref().map_or(0, |restart| restart.count);
+        self.failures.max(restarts) >= TROUBLED_FAILURES
     }
 
     /// The call of its `then` method: its own arguments, which are always an object, with one more member.
@@ -117,6 +139,7 @@ pub(crate) struct Tasks {
     numbers: BTreeMap<Box<str>, TaskNumber>,
     methods: BTreeMap<Box<str>, MethodTasks>,
     bytes: u64,
+    ended: Ended,
 }
 
 impl Tasks {
@@ -133,22 +156,23 @@ impl Tasks {
         let place = next_place(TaskState::Pending).max(next_place(TaskState::Failed));
         let number = TaskNumber { revision, place };
         let state = TaskState::Pending;
-        self.insert(StoredTask { number, id, state, due_ms: now_ms, failures: 0, error: None, call });
+        self.insert(StoredTask { number, id, state, due_ms: now_ms, failures: 0, error: None, call, restart: None });
     }
 
     pub(super) fn insert(&mut self, task: StoredTask) {
         let task = Arc::new(task);
         let method = self.methods.entry(task.method().into()).or_default();
-        let is_troubled = task.failures >= TROUBLED_FAILURES;
+        let is_troubled = task.keeps_failing();
         match task.state {
             TaskState::Failed => method.failed += 1,
             TaskState::Pending => {
-                method.queue.insert((task.due_ms, task.number), task.clone());
+                method.queue.insert((task.begins_ms(), task.number), task.clone());
                 method.troubled += u64::from(is_troubled);
             }
         }
         if is_troubled || task.state == TaskState::Failed {
-            method.last_error = task.error.clone().unwrap_or_default();
+            let of_restart = || task.restart.as_ref().map(|restart| restart.reason());
+            method.last_error = task.error.clone().or_else(of_restart).unwrap_or_default();
         }
         method.bytes += task.bytes();
         self.bytes += task.bytes();
@@ -162,8 +186,8 @@ impl Tasks {
         match state {
             TaskState::Failed => method.failed -= 1,
             TaskState::Pending => {
-                method.queue.remove(&(task.due_ms, number));
-                method.troubled -= u64::from(task.failures >= TROUBLED_FAILURES);
+                method.queue.remove(&(task.begins_ms(), number));
+                method.troubled -= u64::from(task.keeps_failing());
             }
         }
         method.bytes -= task.bytes();
@@ -194,12 +218,31 @@ impl Tasks {
         None
     }
 
+    pub(super) fn expect_then(&mut self, task: &StoredTask, restart: Restart) {
+        self.ended.insert(task, restart);
+    }
+
+    /// Paces the task with this id, if there is one just after its `then` has run. The id was taken until then, so no
+    /// other command can have started it.
+    pub(super) fn pace_restart(&mut self, id: &str) {
+        let started = self.get(id).cloned();
+        let Some(restart) = self.ended.remove(id, started.as_deref()) else { return };
+        let Some(task) = started.and_then(|task| self.remove(task.state, task.number)) else { return };
+        if restart.count >= TROUBLED_FAILURES
+            && let Some(suppressed) = RESTART_LOG.permit()
+        {
+            let key = Excerpt(StoredKey::parse(id).key);
+            tracing::warn!(method = task.method(), %key, suppressed, "a task is paced: {}", restart.reason());
+        }
+        self.insert(StoredTask { restart: Some(restart), ..task });
+    }
+
     /// Gives each failed task all its attempts again.
     pub(super) fn retry_failed(&mut self, now_ms: u64) {
         while let Some((&(TaskState::Failed, number), _)) = self.by_number.first_key_value()
             && let Some(task) = self.remove(TaskState::Failed, number)
         {
-            self.insert(StoredTask { state: TaskState::Pending, due_ms: now_ms, failures: 0, ..task });
+            self.insert(StoredTask { state: TaskState::Pending, due_ms: now_ms, failures: 0, restart: None, ..task });
         }
     }
 

@@ -12,6 +12,7 @@ use crate::rsm::dispatcher::{TaskLog, dispatch};
 use crate::rsm::effects::{Effects, EndedAttempt};
 use crate::rsm::log::decision::Decision;
 use crate::rsm::machine::task::TaskType;
+use crate::rsm::machine::worker::Executor;
 use crate::rules;
 use crate::services::raft::Term;
 
@@ -27,7 +28,7 @@ impl LeaderTasks {
         // On a Tokio task of its own, an attempt wakes none of the leader's other loops. The set aborts it with the
         // term.
         let mut dispatching = JoinSet::new();
-        dispatching.spawn(async move { dispatch(&worker, &log).await });
+        dispatching.spawn(async move { dispatch(&worker, &log, Executor::OwnThreads).await });
         dispatching.join_next().await;
     }
 }

@@ -10,7 +10,8 @@ use traitwire::codegen::Unwritten;
 
 use super::context::UNNAMED;
 use super::parts::{PartType, Tree};
-use super::task::{TaskType, Worker};
+use super::task::TaskType;
+use super::worker::Worker;
 use crate::rsm::{ApplyContext, InvalidInput, Snapshot};
 
 /// A state that changes only by commands. An [`RsmHandle`](crate::rsm::RsmHandle) keeps a copy of it on every node of a

@@ -1,34 +1,29 @@
-//! What a service declares about a task, the functions that do its work, and what becomes of an attempt.
+//! What a service declares about a task, the function that does its work, and what becomes of an attempt.
 
-use std::fmt;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, timeout};
-use tracing::Instrument;
-use traitwire::codegen::{Method, Status, encode_message, failed_call, failed_outcome};
-use traitwire::log::{Excerpt, brief};
-use traitwire::sync::Mutex;
+use traitwire::codegen::{Method, Status, encode_message, failed_call, failed_outcome, hidden_error};
+use traitwire::log::brief;
 use traitwire::{MethodDescriptor, RpcError, RpcResult};
 
 use crate::rules;
 
-/// The largest outcome of a task, as JSON. A larger one becomes the error `internal`.
+/// The largest outcome of a task, as JSON. A larger one leaves the task as failed.
 pub const OUTCOME_BYTES_MAX: usize = 256 << 10;
 
 /// With these defaults, a task outlasts an outage of about an hour.
 const DEFAULT_ATTEMPTS: u32 = 20;
 const DEFAULT_BACKOFF: Duration = Duration::from_secs(1);
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const DEFAULT_CONCURRENCY: u32 = 16;
 
 /// The wait between two attempts doubles up to this.
 const BACKOFF_MAX: Duration = Duration::from_secs(5 * 60);
+
+/// A provider that asks for a longer wait is taken to be mistaken. No command could shorten it.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(60 * 60);
 
 /// One attempt of a task. The function of the task gets it.
 #[derive(Clone, Debug)]
@@ -69,8 +64,14 @@ pub enum Attempted {
     Succeeded(RpcResult<String>),
     /// The same for an error of the task's own type.
     Refused(RpcResult<String>),
-    /// A failed call, a panic or a timeout. Another attempt may succeed.
-    Failed(String),
+    /// A failed call, a hidden error, a panic or a timeout. Another attempt may succeed.
+    Failed {
+        error: String,
+        /// How long the provider has asked to wait.
+        retry_after: Duration,
+    },
+    /// Stands for all attempts of a task, which have failed. Only outcomes that are made up have it.
+    GivenUp(RpcError),
 }
 
 impl Attempted {
@@ -81,10 +82,44 @@ impl Attempted {
         result: Result<M::Reply, M::Error>,
     ) -> Self {
         let Err(error) = result else { return Self::Succeeded(encode_outcome::<M, INDEX>(method, &result)) };
-        match failed_call::<M, INDEX>(method, status, error) {
-            Ok(failure) => Self::Failed(failure.to_string()),
-            Err(own) => Self::Refused(encode_outcome::<M, INDEX>(method, &Err(own))),
+        let own = match failed_call::<M, INDEX>(method, status, error) {
+            Ok(failure) => return Self::from(failure),
+            Err(own) => Err(own),
+        };
+        let outcome = encode_outcome::<M, INDEX>(method, &own);
+        // Serde skips a hidden variant, such as the error of a database, so only what has no outcome can be one.
+        if outcome.is_err()
+            && let Some(hidden) = own.err().and_then(|error| hidden_error(status, error))
+        {
+            return Self::from(hidden);
         }
+        Self::Refused(outcome)
+    }
+
+    pub(crate) fn failed(error: impl Into<String>) -> Self {
+        Self::Failed { error: error.into(), retry_after: Duration::ZERO }
+    }
+
+    /// A short text of what has gone wrong. `None` after a success.
+    pub(crate) fn error(&self) -> Option<String> {
+        match self {
+            Self::Succeeded(_) => None,
+            Self::Refused(Ok(text)) | Self::Failed { error: text, .. } => Some(brief(text)),
+            Self::Refused(Err(error)) | Self::GivenUp(error) => Some(brief(error)),
+        }
+    }
+
+    pub(crate) fn retry_after(&self) -> Duration {
+        match self {
+            Self::Failed { retry_after, .. } => *retry_after,
+            Self::Succeeded(_) | Self::Refused(_) | Self::GivenUp(_) => Duration::ZERO,
+        }
+    }
+}
+
+impl From<RpcError> for Attempted {
+    fn from(failure: RpcError) -> Self {
+        Self::Failed { error: failure.to_string(), retry_after: failure.retry_after().min(RETRY_AFTER_MAX) }
     }
 }
 
@@ -124,7 +159,7 @@ pub(crate) enum Verdict {
         wait_ms: u64,
         error: String,
     },
-    /// No method takes its error, so it waits for an operator.
+    /// No method takes its error, or its result cannot be stored, so it waits for an operator.
     Fail {
         error: String,
     },
@@ -167,21 +202,31 @@ impl TaskType {
 
     /// Decides about a task whose attempt with this number has ended. `jitter` is a random number from 0 to 1.
     pub(crate) fn verdict(&self, attempted: Attempted, attempt: u32, jitter: f64) -> Verdict {
-        let outcome = match attempted {
-            Attempted::Succeeded(_) if self.then.is_none() => return Verdict::Done,
-            Attempted::Succeeded(outcome) | Attempted::Refused(outcome) => outcome,
-            Attempted::Failed(error) if attempt < self.attempts => {
-                let wait_ms = self.wait_after(attempt, jitter).as_millis() as u64;
-                return Verdict::Retry { wait_ms, error: brief(&error) };
+        match (attempted, self.then) {
+            (Attempted::Succeeded(_), None) => Verdict::Done,
+            (Attempted::Succeeded(Ok(outcome)) | Attempted::Refused(Ok(outcome)), Some(then)) => {
+                Verdict::Then { method: then.name.to_owned(), outcome }
             }
-            Attempted::Failed(error) => Err(self.given_up(&error)),
-        };
-        match (self.then, outcome) {
-            (Some(then), outcome) => {
-                Verdict::Then { method: then.name.to_owned(), outcome: outcome.unwrap_or_else(unknown_outcome) }
+            (Attempted::Refused(Ok(json)), None) => Verdict::Fail { error: brief(&json) },
+            // The work is done. Another attempt would give the same, and `then` would take an error for no answer.
+            (Attempted::Succeeded(Err(reason)) | Attempted::Refused(Err(reason)), _) => {
+                Verdict::Fail { error: reason.to_string() }
             }
-            (None, Ok(json)) => Verdict::Fail { error: brief(&json) },
-            (None, Err(error)) => Verdict::Fail { error: error.to_string() },
+            (Attempted::Failed { error, retry_after }, _) if attempt < self.attempts => {
+                // Here the jitter comes on top, because the provider would refuse an earlier attempt.
+                let wait = self.wait_after(attempt, jitter).max(retry_after.mul_f64(1.0 + jitter / 4.0));
+                Verdict::Retry { wait_ms: wait.as_millis() as u64, error: brief(&error) }
+            }
+            (Attempted::Failed { error, .. }, _) => self.last_verdict(self.given_up(&error)),
+            (Attempted::GivenUp(error), _) => self.last_verdict(error),
+        }
+    }
+
+    /// The verdict on a task that has used up its attempts.
+    fn last_verdict(&self, error: RpcError) -> Verdict {
+        match self.then {
+            Some(then) => Verdict::Then { method: then.name.to_owned(), outcome: unknown_outcome(error) },
+            None => Verdict::Fail { error: error.to_string() },
         }
     }
 
@@ -224,110 +269,10 @@ where
         Box::pin(async move {
             match attempt {
                 Ok(attempt) => Attempted::new::<M, INDEX>(method, status, attempt.await),
-                Err(error) => Attempted::Failed(format!("its arguments cannot be read: {error}")),
+                Err(error) => Attempted::failed(format!("its arguments cannot be read: {error}")),
             }
         })
     })
-}
-
-/// A task with its function.
-pub(crate) struct WorkedTask {
-    pub(crate) declared: TaskType,
-    function: TaskFunction,
-    /// The attempts of this process, in the order of [`ATTEMPT_RESULTS`].
-    pub(crate) attempt_counts: [AtomicU64; 3],
-    pub(crate) panic_count: AtomicU64,
-    /// `None` if the last of them has not failed.
-    pub(crate) failures: Mutex<Option<Failures>>,
-}
-
-/// Attempts of any tasks of one method, which have failed one after the other.
-pub(crate) struct Failures {
-    first_at: Instant,
-    /// From the first to the last.
-    pub(crate) time: Duration,
-    pub(crate) last_error: String,
-}
-
-/// How metrics and spans name the variants of [`Attempted`].
-pub(crate) const ATTEMPT_RESULTS: [&str; 3] = ["ok", "error", "failed"];
-
-impl WorkedTask {
-    /// Calls the function once, within its timeout.
-    pub(crate) async fn attempt(&self, task: Task, arguments: &str) -> Attempted {
-        let method = self.declared.method;
-        let span = tracing::info_span!(
-            "task",
-            method = method.name,
-            key = %Excerpt(task.key()),
-            attempt = task.attempt(),
-            result = tracing::field::Empty,
-        );
-        let limit = method.timeout_ms.map_or(DEFAULT_TIMEOUT, Duration::from_millis);
-        // The call is inside the future, so that a panic in it is caught too.
-        let call = AssertUnwindSafe(async { (self.function)(task, arguments).await }).catch_unwind();
-        let attempted = match timeout(limit, call).instrument(span.clone()).await {
-            Ok(Ok(attempted)) => attempted,
-            Ok(Err(_panic)) => {
-                self.panic_count.fetch_add(1, Ordering::Relaxed);
-                Attempted::Failed("it has panicked".to_owned())
-            }
-            Err(_) => Attempted::Failed(format!("it has not ended within {limit:?}")),
-        };
-        let place = match attempted {
-            Attempted::Succeeded(_) => 0,
-            Attempted::Refused(_) => 1,
-            Attempted::Failed(_) => 2,
-        };
-        self.attempt_counts[place].fetch_add(1, Ordering::Relaxed);
-        span.record("result", ATTEMPT_RESULTS[place]);
-        self.note_failures(&attempted);
-        attempted
-    }
-
-    fn note_failures(&self, attempted: &Attempted) {
-        let mut failures = self.failures.lock();
-        let Attempted::Failed(error) = attempted else {
-            *failures = None;
-            return;
-        };
-        let first_at = failures.as_ref().map_or_else(Instant::now, |earlier| earlier.first_at);
-        *failures = Some(Failures { first_at, time: first_at.elapsed(), last_error: brief(error) });
-    }
-}
-
-/// The functions of all tasks of a state machine. Clones share them.
-#[doc(hidden)]
-pub struct Worker(AssertUnwindSafe<Arc<[WorkedTask]>>);
-
-impl Worker {
-    /// Takes each task with its function.
-    pub fn new(tasks: impl IntoIterator<Item = (TaskType, TaskFunction)>) -> Self {
-        let worked = |(declared, function)| WorkedTask {
-            declared,
-            function,
-            attempt_counts: Default::default(),
-            panic_count: AtomicU64::new(0),
-            failures: Mutex::new(None),
-        };
-        Self(AssertUnwindSafe(tasks.into_iter().map(worked).collect()))
-    }
-
-    pub(crate) fn tasks(&self) -> &[WorkedTask] {
-        &self.0
-    }
-}
-
-impl Clone for Worker {
-    fn clone(&self) -> Self {
-        Self(AssertUnwindSafe(self.0.clone()))
-    }
-}
-
-impl fmt::Debug for Worker {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.tasks().iter().map(|task| task.declared.method.name)).finish()
-    }
 }
 
 /// The message for a binary that has these tasks and no worker. `None` if there are none.
@@ -352,6 +297,9 @@ mod tests {
         #[rpc(code = "internal", hidden)]
         #[serde(skip)]
         Secret,
+        #[rpc(code = "internal")]
+        #[serde(skip)]
+        Skipped,
         #[rpc(transparent)]
         Call(RpcError),
     }
@@ -363,7 +311,7 @@ mod tests {
 
     fn verdict(then: Option<&'static MethodDescriptor>, result: Result<String, PayError>, attempt: u32) -> String {
         let declared = TaskType { then, attempts: 12, ..TaskType::new::<__BankMethods, 0>(BankStub::PAY) };
-        let attempted = Attempted::new::<__BankMethods, 0>(BankStub::PAY, |_| None, result);
+        let attempted = Attempted::new::<__BankMethods, 0>(BankStub::PAY, |error| Some(error.into()), result);
         format!("{:?}", declared.verdict(attempted, attempt, 0.0)).replace('\\', "")
     }
 
@@ -371,6 +319,7 @@ mod tests {
     fn only_a_failed_call_is_tried_again_and_the_last_one_is_unknown() {
         let then = Some(BankStub::PAY);
         let refused = || RpcError::unavailable("down").not_executed();
+        let limited = |seconds| Err(PayError::Call(refused().with_retry_after(Duration::from_secs(seconds))));
         let large = || Ok("x".repeat(OUTCOME_BYTES_MAX));
         for (then, result, attempt, parts) in [
             (then, Ok("paid".to_owned()), 1, &["Then", r#"{"Ok":"paid"}"#][..]),
@@ -380,8 +329,13 @@ mod tests {
             (then, Err(PayError::Call(refused())), 3, &["Retry", "wait_ms: 4000,"]),
             (then, Err(PayError::Call(refused())), 11, &["Retry", "wait_ms: 300000,"]),
             (then, Err(PayError::Call(refused())), 12, &["Then", "12 attempts", r#""executed":"unknown""#]),
-            (then, large(), 1, &["Then", "internal", "the limit is", r#""executed":"unknown""#]),
-            (then, Err(PayError::Secret), 1, &["Then", "internal", r#""executed":"unknown""#]),
+            (then, limited(60), 1, &["Retry", "wait_ms: 60000,"]),
+            (then, limited(2), 3, &["Retry", "wait_ms: 4000,"]),
+            (then, limited(u64::MAX), 1, &["Retry", "wait_ms: 3600000,"]),
+            (then, large(), 1, &["Fail", "the limit is 262144"]),
+            (then, Err(PayError::Skipped), 1, &["Fail", "cannot be sent as JSON"]),
+            (then, Err(PayError::Secret), 1, &["Retry", "see the server's log"]),
+            (then, Err(PayError::Secret), 12, &["Then", "12 attempts", r#""executed":"unknown""#]),
             (None, large(), 1, &["Done"]),
             (None, Err(PayError::Declined), 1, &["Fail", "Declined"]),
             (None, Err(PayError::Call(refused())), 12, &["Fail", "12 attempts"]),

@@ -26,6 +26,7 @@ mod tables;
 pub(crate) mod tasks;
 mod upgrade;
 mod versions;
+mod workers;
 
 /// The examples, for the tests of their histories.
 #[path = "../../../../examples"]
@@ -43,6 +44,7 @@ mod seats {
     pub(super) mod first;
     pub(super) mod fourth;
     pub(super) mod mistakes;
+    mod names;
     pub(super) mod reworded;
     pub(super) mod second;
     pub(super) mod third;

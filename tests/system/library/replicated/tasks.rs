@@ -163,13 +163,12 @@ fn problem(node: &PostReplica<Office>) -> String {
 }
 
 /// Each kind, with how many attempts it gets and a part of its outcome.
-const OUTCOMES: [(Kind, u64, &str); 6] = [
+const OUTCOMES: [(Kind, u64, &str); 5] = [
     (Kind::Works, 1, "ok"),
     (Kind::Refuses, 1, "refused"),
     (Kind::Fails, 3, "its 3 attempts: unavailable: down"),
     (Kind::Panics, 3, "it has panicked"),
     (Kind::Hangs, 3, "not ended within 5s"),
-    (Kind::AnswersTooMuch, 1, "internal: the outcome of `post.send` has"),
 ];
 
 #[tokio::test(start_paused = true)]
@@ -193,6 +192,21 @@ async fn a_node_and_a_local_server_give_each_kind_of_attempt_the_same_outcome() 
         }
         assert_eq!(server.peek(|office| office.outcomes.get(&7)), Some(outcome));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_result_that_is_too_large_leaves_its_task_as_failed() {
+    let (node, post, carrier) = post_node();
+    post.write(7, 1, Kind::AnswersTooMuch).await.unwrap();
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!((carrier.attempts(), peek(&node, |office| office.thens)), (1, 0));
+    let parts = ["`post.send` have failed (1)", "the limit is 262144"];
+    assert!(parts.iter().all(|part| problem(&node).contains(part)), "{}", problem(&node));
+
+    carrier.is_mended.store(true, Ordering::Relaxed);
+    RsmStub::new(post.client().clone()).retry_timers().await.unwrap();
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!((peek(&node, |office| office.thens), problem(&node)), (1, String::new()));
 }
 
 #[tokio::test(start_paused = true)]
