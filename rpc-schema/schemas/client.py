@@ -460,9 +460,17 @@ def _has_proxy(url: httpx.URL) -> bool:
 
 # What an answer that is not a node's own says about another attempt, and the budget for such attempts.
 
-# How many retries a client makes at once after refusals, and how soon it gets another if those were refused too.
-_BUDGET_RETRIES_MAX = 5
-_BUDGET_REFILL_TIME = 2.0
+# While all retries are refused, the time between two of them doubles from the first of these to the second.
+_PROBE_INTERVAL_MIN = 0.1
+_PROBE_INTERVAL_MAX = 2.0
+# After this long without a probe, the next refusal belongs to another outage.
+_CALM_TIME = 10.0
+# What a retry earns by getting through, so that the waiting calls return in waves that double with each round trip.
+_SHARES_PER_ADMISSION = 2
+# How many of the earned shares outlast a refusal.
+_SHARES_KEPT_MAX = 5
+# A call that waits for the budget looks at it at least this often. That sends nothing, so the pause does not grow.
+_LOOK_INTERVAL = 0.1
 
 # `down`: no node is behind the proxy, which is like a refused connection. `busy`: a later attempt may pass, and adds to
 # the load. `final`: this URL would answer the same again.
@@ -486,24 +494,34 @@ def _retry_after(value: str) -> float:
 
 
 class _Budget:
-    """All calls of a client share it. A retry that gets through gives its share back, so an outage ends for all soon.
+    """All calls of a client share it. A retry needs a share that another has earned, or else is the next probe.
 
     It has no lock, which a fork could leave held. Threads that meet here may get a retry too many.
     """
 
     def __init__(self) -> None:
-        # When it has all retries again.
-        self._full_at = -math.inf
+        self._shares = 0
+        self._next_probe_at = -math.inf
+        self._probe_interval = _PROBE_INTERVAL_MIN
 
     def take(self) -> bool:
+        if self._shares > 0:
+            self._shares -= 1
+            return True
         now = time.monotonic()
-        if self._full_at - now > (_BUDGET_RETRIES_MAX - 1) * _BUDGET_REFILL_TIME:
+        if now < self._next_probe_at:
             return False
-        self._full_at = max(self._full_at, now) + _BUDGET_REFILL_TIME
+        if now >= self._next_probe_at + _CALM_TIME:
+            self._probe_interval = _PROBE_INTERVAL_MIN
+        self._next_probe_at = now + self._probe_interval
+        self._probe_interval = min(2 * self._probe_interval, _PROBE_INTERVAL_MAX)
         return True
 
-    def give_back(self) -> None:
-        self._full_at -= _BUDGET_REFILL_TIME
+    def note_admission(self) -> None:
+        self._shares += _SHARES_PER_ADMISSION
+
+    def note_refusal(self) -> None:
+        self._shares = min(self._shares, _SHARES_KEPT_MAX)
 
 
 class _Refusals:
@@ -518,7 +536,9 @@ class _Refusals:
 
     def note(self, node: int, refusal: _Refusal | None, retry_after: float) -> None:
         self.last = refusal
-        if refusal != "busy":
+        if refusal == "busy":
+            self._budget.note_refusal()
+        else:
             self.note_admission()
         self._has_share = False
         self._not_before[node] = math.inf if refusal == "final" else time.monotonic() + retry_after
@@ -526,7 +546,7 @@ class _Refusals:
     def note_admission(self) -> None:
         """Notes that an attempt was not refused as too many."""
         if self._has_share:
-            self._budget.give_back()
+            self._budget.note_admission()
         self._has_share = False
 
     def note_success(self) -> None:
@@ -1310,14 +1330,15 @@ class _Call(Generic[_Reply]):
     def pauses(self) -> Iterator[float]:
         """The waits until a URL and the budget allow the next attempt."""
         self.log_retry()
+        # The jitter comes on top, or all calls that were refused together would return together.
+        pause = self.refusals.wait_time() + random.uniform(self.backoff / 2, self.backoff)
+        self.backoff = min(2 * self.backoff, _BACKOFF_MAX)
         while True:
-            # The jitter comes on top, or all calls that were refused together would return together.
-            pause = self.refusals.wait_time() + random.uniform(self.backoff / 2, self.backoff)
-            self.backoff = min(2 * self.backoff, _BACKOFF_MAX)
             yield max(min(pause, self.deadline.wait_time()), _WAIT_MIN)
             self.check()
             if self.refusals.may_retry_now():
                 return
+            pause = random.uniform(_LOOK_INTERVAL / 2, _LOOK_INTERVAL)
 
 
 class _SingleCall(_Call[_Reply]):

@@ -3153,6 +3153,7 @@ class $Call {
   private lastFailure: RpcError | undefined;
   private lastRefusal: $Refusal | undefined;
   private hasShareOfBudget = false;
+  private awaitsBudget = false;
   /** For each URL, the time of this call from which it may be tried. It is `Infinity` after a final answer. */
   private readonly notBeforeMs: number[];
   /** The nodes whose last handshake was refused. */
@@ -3226,7 +3227,8 @@ class $Call {
   /** Notes the failure of an attempt at `node`, and returns it as the error of the whole call. */
   record(failure: RpcError, node: number, response: Response | undefined): RpcError {
     this.lastRefusal = $refusals.get(failure);
-    if (this.lastRefusal !== "busy") this.noteAdmission();
+    if (this.lastRefusal === "busy") this.shared.budget.noteRefusal();
+    else this.noteAdmission();
     this.hasShareOfBudget = false;
     const waitMs = this.lastRefusal === "final" ? Infinity : retryAfterMs(response);
     this.notBeforeMs[node] = this.scope.elapsedMs() + waitMs;
@@ -3243,7 +3245,7 @@ class $Call {
 
   /** Notes that an attempt was not refused as too many. */
   noteAdmission(): void {
-    if (this.hasShareOfBudget) this.shared.budget.giveBack();
+    if (this.hasShareOfBudget) this.shared.budget.noteAdmission();
     this.hasShareOfBudget = false;
   }
 
@@ -3273,7 +3275,8 @@ class $Call {
 
   /** Waits once before a retry, and returns the planned time. It may take several waits: see `mayRetryNow`. */
   async pause(): Promise<number> {
-    const boundMs = Math.min(BACKOFF_MS_MIN * 2 ** (this.failures - 1), BACKOFF_MS_MAX);
+    const backoffMs = Math.min(BACKOFF_MS_MIN * 2 ** (this.failures - 1), BACKOFF_MS_MAX);
+    const boundMs = this.awaitsBudget ? LOOK_INTERVAL_MS : backoffMs;
     // The jitter comes on top, or all calls that were refused together would return together.
     const askedMs = Math.max(Math.min(...this.notBeforeMs) - this.scope.elapsedMs(), 0);
     const ms = askedMs + (boundMs * (1 + Math.random())) / 2;
@@ -3287,7 +3290,7 @@ class $Call {
     if (this.node === undefined) return false;
     if (this.lastRefusal !== "busy") return true;
     this.hasShareOfBudget = this.shared.budget.take();
-    if (!this.hasShareOfBudget) this.failures += 1;
+    this.awaitsBudget = !this.hasShareOfBudget;
     return this.hasShareOfBudget;
   }
 
@@ -3321,9 +3324,17 @@ class $Call {
 
 // What an answer that is not a node's own says about another attempt, and the budget for such attempts.
 
-/** How many retries a client makes at once after refusals, and how soon it gets another if those were refused too. */
-const BUDGET_RETRIES_MAX = 5;
-const BUDGET_REFILL_MS = 2_000;
+/** While all retries are refused, the time between two of them doubles from the first of these to the second. */
+const PROBE_INTERVAL_MS_MIN = 100;
+const PROBE_INTERVAL_MS_MAX = 2_000;
+/** After this long without a probe, the next refusal belongs to another outage. */
+const CALM_MS = 10_000;
+/** What a retry earns by getting through, so that waiting calls return in waves that double with each round trip. */
+const SHARES_PER_ADMISSION = 2;
+/** How many of the earned shares outlast a refusal. */
+const SHARES_KEPT_MAX = 5;
+/** A call that waits for the budget looks at it at least this often. That sends nothing, so the pause does not grow. */
+const LOOK_INTERVAL_MS = 100;
 
 /**
  * - `down`: no node is behind the proxy, which is like a refused connection.
@@ -3344,25 +3355,32 @@ function retryAfterMs(response: Response | undefined): number {
   return ms > 0 ? ms : 0;
 }
 
-/** All calls of a client share it. A retry that gets through gives its share back, so an outage ends for all soon. */
+/** All calls of a client share it. A retry needs a share that another has earned, or else is the next probe. */
 class $Budget {
-  private retries = BUDGET_RETRIES_MAX;
-  private sinceRefillMs = stopwatch();
+  private shares = 0;
+  private sinceProbeMs = stopwatch();
+  /** How long after the last probe the next one may begin. */
+  private probeIntervalMs = 0;
 
   take(): boolean {
-    this.add(this.sinceRefillMs() / BUDGET_REFILL_MS);
-    this.sinceRefillMs = stopwatch();
-    if (this.retries < 1) return false;
-    this.retries -= 1;
+    if (this.shares > 0) {
+      this.shares -= 1;
+      return true;
+    }
+    const overdueMs = this.sinceProbeMs() - this.probeIntervalMs;
+    if (overdueMs < 0) return false;
+    const doubledMs = overdueMs >= CALM_MS ? 0 : 2 * this.probeIntervalMs;
+    this.probeIntervalMs = Math.min(Math.max(doubledMs, PROBE_INTERVAL_MS_MIN), PROBE_INTERVAL_MS_MAX);
+    this.sinceProbeMs = stopwatch();
     return true;
   }
 
-  giveBack(): void {
-    this.add(1);
+  noteAdmission(): void {
+    this.shares += SHARES_PER_ADMISSION;
   }
 
-  private add(retries: number): void {
-    this.retries = Math.min(this.retries + retries, BUDGET_RETRIES_MAX);
+  noteRefusal(): void {
+    this.shares = Math.min(this.shares, SHARES_KEPT_MAX);
   }
 }
 
