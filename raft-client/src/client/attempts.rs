@@ -100,7 +100,7 @@ pub async fn within<T, E: From<RpcError>>(
 /// Waits before a call asks the budget again, or ends it with `error` if that would be too late.
 pub(super) async fn before_next_look<D: Deadline>(error: RpcError, deadline: D) -> Result<(), GivenUp<D::Missed>> {
     let pause = LOOK_INTERVAL.mul_f64(0.5 + fastrand::f64() / 2.0);
-    deadline.check(Instant::now() + pause + REFUSAL_TIME, error).map_err(GivenUp::Missed)?;
+    deadline.check(Instant::now() + pause, error).map_err(GivenUp::Missed)?;
     tokio::time::sleep(pause).await;
     Ok(())
 }
@@ -129,7 +129,8 @@ impl Pause {
         deadline: D,
     ) -> Result<(), GivenUp<D::Missed>> {
         // A node's own `Retry-After` is always a second, and it mostly has room again much sooner.
-        let asked = if error.refusal().is_some() { error.retry_after() } else { Duration::ZERO };
+        let is_busy_node = error.code() == Code::ResourceExhausted && error.refusal().is_none();
+        let asked = if is_busy_node { Duration::ZERO } else { error.retry_after() };
         self.at_least(asked, error, deadline).await
     }
 

@@ -172,7 +172,8 @@ impl Tries {
     ) -> Result<(), GivenUp<D::Missed>> {
         let Some(refusals) = &mut self.refusals else { return Ok(()) };
         let wait = refusals.wait(error.executed()).map_err(GivenUp::Invalid)?;
-        self.pause.at_least(wait, error.clone(), deadline).await?;
+        // If the call ends here, its error tells a caller that would repeat it how long to wait.
+        self.pause.at_least(wait, error.clone().with_retry_after(wait), deadline).await?;
         while !refusals.may_retry_now() {
             before_next_look(error.clone(), deadline).await?;
         }

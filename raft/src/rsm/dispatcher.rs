@@ -248,7 +248,7 @@ impl Dispatcher<'_> {
             let began = Instant::now();
             let attempted = call(worked, &task, executor).await;
             let has_failed = matches!(attempted, Attempted::Failed { .. });
-            let restart = Restart::after(&worked.declared, &task, &attempted, began.elapsed());
+            let restart = Restart::after(&worked.declared, task.restarts(), &attempted, began.elapsed());
             let ended = decide(&worked.declared, &task, attempted);
             if has_failed {
                 sleep_until(began + FAILURE_TIME_MIN).await;

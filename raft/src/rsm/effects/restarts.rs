@@ -4,10 +4,8 @@
 //! leader counts from the beginning.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use super::tasks::StoredTask;
 use crate::rsm::hash_of;
 use crate::rsm::machine::task::{Attempted, TaskType};
 
@@ -30,14 +28,13 @@ pub(crate) struct Restart {
 }
 
 impl Restart {
-    /// What applies if the `then` of a task starts it again, after a last attempt that has taken `time`. `None` if
-    /// there is no reason to wait.
-    pub(crate) fn after(declared: &TaskType, task: &StoredTask, attempted: &Attempted, time: Duration) -> Option<Self> {
+    /// What applies if the `then` of a task starts it again, after `earlier` restarts and a last attempt that has taken
+    /// `time`. `None` if there is no reason to wait.
+    pub(crate) fn after(declared: &TaskType, earlier: u32, attempted: &Attempted, time: Duration) -> Option<Self> {
         let error = attempted.error();
         if error.is_none() && time >= AT_ONCE {
             return None;
         }
-        let earlier = task.restart.as_ref().map_or(0, |restart| restart.count);
         let wait = wait_after(earlier, declared.backoff).max(attempted.retry_after());
         Some(Self { count: earlier.saturating_add(1), wait_ms: wait.as_millis() as u64, error })
     }
@@ -67,17 +64,17 @@ struct EndedTask {
 }
 
 impl Ended {
-    pub(super) fn insert(&mut self, task: &StoredTask, restart: Restart) {
-        self.0.insert(hash_of(&task.id), EndedTask { call_hash: hash_of(&task.call), restart });
+    pub(super) fn insert(&mut self, id: &str, call: &str, restart: Restart) {
+        self.0.insert(hash_of(id), EndedTask { call_hash: hash_of(call), restart });
     }
 
-    /// Forgets the task whose `then` has run, and returns the pace for the one that this has `started` with its id.
-    pub(super) fn remove(&mut self, id: &str, started: Option<&StoredTask>) -> Option<Arc<Restart>> {
+    /// Forgets the task whose `then` has run. If that has started one with its id and `new_call`, returns its pace.
+    pub(super) fn remove(&mut self, id: &str, new_call: Option<&str>) -> Option<Restart> {
         let ended = self.0.remove(&hash_of(id))?;
-        let started = started?;
+        let new_call = new_call?;
         // Other arguments after a success are progress, such as the next page of a list.
-        let is_progress = ended.restart.error.is_none() && ended.call_hash != hash_of(&started.call);
-        if is_progress { None } else { Some(Arc::new(ended.restart)) }
+        let is_progress = ended.restart.error.is_none() && ended.call_hash != hash_of(new_call);
+        if is_progress { None } else { Some(ended.restart) }
     }
 }
 

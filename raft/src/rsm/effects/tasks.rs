@@ -92,9 +92,13 @@ impl StoredTask {
         }
     }
 
+    /// How often in a row a `then` has started it again, as far as this node knows.
+    pub(crate) fn restarts(&self) -> u32 {
+        self.restart.as_ref().map_or(0, |restart| restart.count)
+    }
+
     fn keeps_failing(&self) -> bool {
-        let restarts = self.restart.as_ref().map_or(0, |restart| restart.count);
-        self.failures.max(restarts) >= TROUBLED_FAILURES
+        self.failures.max(self.restarts()) >= TROUBLED_FAILURES
     }
 
     /// The call of its `then` method: its own arguments, which are always an object, with one more member.
@@ -219,14 +223,15 @@ impl Tasks {
     }
 
     pub(super) fn expect_then(&mut self, task: &StoredTask, restart: Restart) {
-        self.ended.insert(task, restart);
+        self.ended.insert(&task.id, &task.call, restart);
     }
 
     /// Paces the task with this id, if there is one just after its `then` has run. The id was taken until then, so no
     /// other command can have started it.
     pub(super) fn pace_restart(&mut self, id: &str) {
         let started = self.get(id).cloned();
-        let Some(restart) = self.ended.remove(id, started.as_deref()) else { return };
+        let new_call = started.as_ref().map(|task| task.call.as_str());
+        let Some(restart) = self.ended.remove(id, new_call) else { return };
         let Some(task) = started.and_then(|task| self.remove(task.state, task.number)) else { return };
         if restart.count >= TROUBLED_FAILURES
             && let Some(suppressed) = RESTART_LOG.permit()
@@ -234,7 +239,7 @@ impl Tasks {
             let key = Excerpt(StoredKey::parse(id).key);
             tracing::warn!(method = task.method(), %key, suppressed, "a task is paced: {}", restart.reason());
         }
-        self.insert(StoredTask { restart: Some(restart), ..task });
+        self.insert(StoredTask { restart: Some(Arc::new(restart)), ..task });
     }
 
     /// Gives each failed task all its attempts again.
