@@ -141,7 +141,11 @@ impl Handler {
         let layers = Arc::clone(&self.layers);
         // The arguments of this call may wrap another call, which the handler runs. The layers must surround that one
         // too, so they are passed on to the handler.
-        let wrapped = Arc::new(WrappedLayers { layers: Arc::clone(&self.layers), headers: Arc::clone(&call.headers) });
+        let wrapped = Arc::new(WrappedLayers {
+            layers: Arc::clone(&self.layers),
+            headers: Arc::clone(&call.headers),
+            stream_arguments: call.wants_stream().then(|| call.arguments.clone()),
+        });
         let server = Arc::clone(&self.server);
         let endpoint =
             ServerEndpoint { server, guard: Arc::new(guard), may_change_state, wrapped, runs: Runs::default() };

@@ -142,6 +142,7 @@ mod both;
 mod check;
 mod counts;
 mod follow;
+mod guards;
 mod history;
 mod layered;
 mod leading;

@@ -20,6 +20,8 @@ pub struct WrappedLayers {
     pub(crate) layers: Arc<ServerLayers>,
     /// The headers as the outermost layer got them.
     pub(crate) headers: Arc<HeaderMap>,
+    /// The same for the arguments, if the caller wants a stream.
+    pub(crate) stream_arguments: Option<Bytes>,
 }
 
 /// The layers of a server, from the outermost to the innermost.
@@ -80,6 +82,11 @@ impl WrappedLayers {
     /// The headers that the caller has sent.
     pub fn headers(&self) -> &Arc<HeaderMap> {
         &self.headers
+    }
+
+    /// The arguments that the caller has sent, if it wants a stream.
+    pub fn stream_arguments(&self) -> Option<&Bytes> {
+        self.stream_arguments.as_ref()
     }
 
     /// Runs the layers around `finish`, for a call inside the current one. `describe` looks up its method.

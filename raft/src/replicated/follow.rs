@@ -14,6 +14,7 @@ use traitwire::stream::ItemSender;
 use traitwire::{Bytes, Code, MethodDescriptor, RpcError, RpcResult};
 
 use super::Replicated;
+use super::guards::{Admitted, admit_live};
 use super::live::{LiveQueries, QuerySource};
 use super::methods::Methods;
 use crate::WatchPermit;
@@ -42,6 +43,9 @@ pub(super) trait StreamSource: QuerySource {
     /// Waits until the state has every command that was acknowledged before this call.
     async fn catch_up(&self) -> RpcResult<()>;
 
+    /// Answers a query whose arguments were checked, as if it had been called.
+    async fn answer_query(&self, name: &str, arguments: Bytes) -> RpcResult<Bytes>;
+
     /// Completes once the state may be stale, with the error that closes the streams.
     async fn outdated(&self) -> RpcError;
 }
@@ -54,7 +58,7 @@ pub(super) async fn follow(
     state: Arc<dyn StreamSource>,
     methods: &Methods,
     method: &'static MethodDescriptor,
-    arguments: &[u8],
+    arguments: &Bytes,
 ) -> RpcResult<Bytes> {
     let last_event_id = last_position(method)?;
     let memory = StreamMemory::for_arguments(arguments.len(), 0)?;
@@ -62,7 +66,10 @@ pub(super) async fn follow(
     let live_query = method.name.strip_suffix(".live").and_then(methods.method);
     let items = match live_query {
         Some(query) => {
-            let subscription = state.live().subscribe(state.clone(), query.name, text(arguments)?);
+            let answer_query = |arguments| state.answer_query(query.name, arguments);
+            let Admitted { arguments, context } = admit_live(methods, query, arguments.clone(), answer_query).await?;
+            let arguments = text(&arguments)?;
+            let subscription = context.scope(async { state.live().subscribe(state.clone(), query.name, arguments) }).await;
             // Another node may have shown this caller a later state.
             unless_outdated(&*state, state.catch_up()).await?;
             WatchPermit::generate(async move |items| unless_outdated(&*state, subscription.send_answers(items)).await)

@@ -502,6 +502,10 @@ impl StreamSource for LocalNode {
         Ok(())
     }
 
+    async fn answer_query(&self, name: &str, arguments: Bytes) -> RpcResult<Bytes> {
+        self.answer(name, text(&arguments)?, self.current_caller()).json
+    }
+
     /// Never completes, because a local state is never stale. Every open stream awaits this future, so it runs the
     /// timers when they are due. Otherwise their events would wait for the next call.
     async fn outdated(&self) -> RpcError {

@@ -60,6 +60,10 @@ impl StreamSource for ReplicaService {
         self.leader.catch_up().await.map_err(|error| failed(error).not_executed())
     }
 
+    async fn answer_query(&self, name: &str, arguments: Bytes) -> RpcResult<Bytes> {
+        self.query(name, &arguments).await
+    }
+
     async fn outdated(&self) -> RpcError {
         self.leader.outdated().await
     }

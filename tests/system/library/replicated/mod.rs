@@ -12,6 +12,7 @@ mod inspect;
 mod key_order;
 mod keys;
 mod layers;
+mod live_guards;
 mod overdue;
 mod processes;
 mod queries;
