@@ -128,7 +128,9 @@ secured_follower() {
         grpcurl -cacert "$authority" -d "$2" "${@:3}" "${at#*://}" "traitwire.$1"
     }
     local reader=(-H "authorization: Bearer $reader_token")
+    # A stranger gets no reflection either.
     expect Unauthenticated call kv.v1.Kv/Get '{"key":"first"}'
+    expect Unauthenticated call kv.v1.Kv/Get '{"key":"first"}' -protoset "$store_descriptors"
     expect '"version":"1"' call kv.v1.Kv/Get '{"key":"first"}' "${reader[@]}"
     expect PermissionDenied call kv.v1.Kv/Get '{"key":"other"}' "${reader[@]}"
     expect PermissionDenied call kv.v1.Kv/Put '{"key":"first","version":1}' "${reader[@]}"

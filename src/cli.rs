@@ -105,7 +105,7 @@ mod tests {
         assert!(options.keys().all(|variable| variable.bytes().all(is_portable)), "{options:?}");
 
         options.retain(|_, options| options.len() > 1);
-        let shared = ["CA", "CERT", "ENDPOINTS", "FORWARD_PROXY", "KEY", "TOKENS", "TOKEN_FILE"]
+        let shared = ["CA", "CERT", "ENDPOINTS", "FORWARD_PROXY", "INSECURE", "KEY", "TOKENS", "TOKEN_FILE"]
             .map(|name| format!("TRAITWIRE_{name}"));
         assert!(options.keys().eq(&shared), "{options:?}");
         let help = command().render_long_help().to_string();

@@ -325,6 +325,7 @@ impl Etcd<'_> {
 #[async_trait]
 impl Transport for EtcdTransport {
     async fn send(&self, call: Call) -> RpcResult<Bytes> {
+        self.gateway.check_cleartext(&call)?;
         // A method that `Kv` does not have, such as `watch`, counts as a query.
         let is_query = || KvCalls::<KvState>::method(&call.method).is_none_or(|method| method.is_read_only());
         if call.headers.contains_key(&traitwire::IDEMPOTENCY_KEY) && !is_query() {

@@ -116,6 +116,8 @@ mod call;
 #[cfg(feature = "testing")]
 #[doc(hidden)]
 pub mod check;
+#[doc(hidden)]
+pub mod cleartext;
 #[cfg(feature = "cli")]
 pub mod cli;
 mod client;

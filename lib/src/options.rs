@@ -6,6 +6,7 @@ use std::time::Duration;
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 
 use crate::call::{CLIENT_ID, Call, is_forwarded};
+use crate::cleartext::Insecure;
 use crate::error::{RpcError, Subject};
 use crate::idempotency::{self, IDEMPOTENCY_KEY, IDEMPOTENCY_LIFETIME};
 use crate::log::HeaderNames;
@@ -91,6 +92,12 @@ impl CallOptions {
     pub fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.headers.insert(name, value);
         self
+    }
+
+    /// Lets the header `Authorization` go to another machine without TLS, as
+    /// [`RpcClientBuilder::insecure`](crate::RpcClientBuilder::insecure) does.
+    pub fn insecure(self) -> Self {
+        self.extension(Insecure)
     }
 
     /// Sets an idempotency key of 1 to 255 bytes. A replicated service runs a command only once for each key, and

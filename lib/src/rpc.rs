@@ -19,6 +19,7 @@ use traitwire_schema::MethodDescriptor;
 
 use self::pipeline::{Pipeline, SentCall};
 use crate::call::{Call, CallContext, deadline_after};
+use crate::cleartext::Insecure;
 use crate::error::{Executed, RpcError, RpcResult, Subject};
 use crate::idempotency::IDEMPOTENCY_KEY;
 use crate::json::decode;
@@ -247,6 +248,10 @@ impl RpcClient {
     /// An error counts as that of the forwarded call, so it keeps its promise when a layer returns it.
     pub async fn forward(&self, mut call: Call) -> RpcResult<Bytes> {
         call.remove_connection_headers();
+        // This client knows the network to its server, which the one that has made the call may not.
+        if self.shared.extensions.get::<Insecure>().is_some() {
+            call.set_extension(Insecure);
+        }
         self.shared.pipeline.send(call).await
     }
 

@@ -19,6 +19,7 @@
 //!   code that enforces it.
 //! - What a caller makes the server hold is charged to a budget of `crate::memory::Memory`.
 //! - A stream that is cut off ends with an error, in both directions.
+//! - A server that requires credentials checks them before it routes a request, so no route is open by omission.
 //! - Peers have limits of their own, so that clients cannot depose a leader by crowding out its messages. Anybody can
 //!   claim to be a peer, unless the server checks that, as a node with mutual TLS (mTLS) does.
 

@@ -168,6 +168,10 @@ impl<M: RawStateMachine> Node<M> {
     /// cluster, has a disk that keeps failing, or is stopping. It also fails until a new binary has been compared with
     /// the others, and if that has made the data differ. Clients cannot crowd out the other nodes, and the host
     /// names in the URLs of the nodes are allowed. A client that has used another cluster is refused.
+    ///
+    /// With a [certificate](NodeConfig::certificate), callers without one get only `/livez` and `/readyz`, without
+    /// details. Without one, the server listens only on a loopback address, unless the node is
+    /// [insecure](NodeConfig::insecure).
     pub fn server(&self, services: Services) -> HttpServer {
         self.inner.server(services)
     }
@@ -177,7 +181,7 @@ impl<M: RawStateMachine> Node<M> {
     ///
     /// # Errors
     /// The [`FatalError`] with which the node has failed. Print it with `{}`: returned from `main`,
-    /// an [`io::Error`] is printed inside `Custom { .. }`.
+    /// an [`io::Error`] is printed inside `Custom { .. }`. Also if [`Node::server`] refuses the listener.
     pub fn serve<L: Listener, S: Future<Output = ()> + Send>(
         &self,
         server: HttpServer,

@@ -1,7 +1,10 @@
 //! The arguments that name a store, a key or a lock.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use traitwire::RpcClient;
+use traitwire_kv::etcd::EtcdTransport;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::lock::LEASED_NAME_BYTES_MAX;
 use traitwire_kv::store::KEY_BYTES_MAX;
@@ -36,7 +39,9 @@ impl Store for Endpoints {
         if self.urls().any(|url| url.starts_with(ETCD_SCHEME)) {
             // An HTTP client with the certificates from the command line, if there are any.
             let http = self.http().certified();
-            return ClusterKvClient::etcd_through(self.urls().map(|url| etcd_url(url, http.is_some())), http);
+            let etcd = EtcdTransport::new(self.urls().map(|url| etcd_url(url, http.is_some())), http);
+            let client = self.http().apply(RpcClient::with_transport(Arc::new(etcd)));
+            return ClusterKvClient::etcd_with_client(client.build());
         }
         ClusterKvClient::connecting(self.urls().cloned(), self.connect())
     }

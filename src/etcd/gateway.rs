@@ -17,7 +17,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
-use traitwire::{Code, Executed, RpcError, RpcResult};
+use traitwire::cleartext::CleartextGuard;
+use traitwire::{Call, Code, Executed, RpcError, RpcResult};
 
 use self::pages::Pages;
 use self::replies::{read, refusal, unreachable};
@@ -49,6 +50,8 @@ pub(super) struct Gateway {
     client: RpcResult<Client>,
     urls: Vec<String>,
     user: Option<User>,
+    /// One for each URL to which the user's password and token go.
+    cleartext: Vec<CleartextGuard>,
     /// The index of the member that is asked first, or [`UNKNOWN`].
     preferred: AtomicUsize,
     /// Held by a call that looks for such a member, so that others wait for its result.
@@ -118,7 +121,14 @@ impl Gateway {
         };
         let client = client.map_err(|error| RpcError::internal(format!("cannot set up an HTTP client: {error}")));
         let preferred = AtomicUsize::new(if urls.len() == 1 { 0 } else { UNKNOWN });
-        Self { client, urls, user, preferred, finding: Mutex::new(()), pages: Pages::default() }
+        let cleartext =
+            if user.is_some() { urls.iter().map(|url| CleartextGuard::new(url)).collect() } else { Vec::new() };
+        Self { client, urls, user, cleartext, preferred, finding: Mutex::new(()), pages: Pages::default() }
+    }
+
+    /// Fails if logging in for this call could send the password in clear, and its caller has not allowed that.
+    pub(super) fn check_cleartext(&self, call: &Call) -> RpcResult<()> {
+        self.cleartext.iter().try_for_each(|guard| guard.check_secret(call))
     }
 
     /// Sends a request and reads the reply.
@@ -312,6 +322,25 @@ impl Drop for Attempt<'_> {
         if !self.has_answered && urls.len() > 1 {
             // If this fails, another call has already moved on from this member.
             let _ = preferred.compare_exchange(self.member, UNKNOWN, Ordering::Relaxed, Ordering::Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_goes_to_another_machine_only_by_tls() {
+        for (urls, is_allowed) in [
+            (&["http://db.example:2379"][..], true),
+            (&["http://ada:secret@127.0.0.1:2379"], true),
+            (&["https://ada:secret@db.example:2379"], true),
+            (&["http://ada:secret@db.example:2379"], false),
+            (&["http://ada:secret@127.0.0.1:2379", "http://db.example:2379"], false),
+        ] {
+            let gateway = Gateway::new(urls.iter().map(|url| (*url).to_owned()), None);
+            assert_eq!(gateway.check_cleartext(&Call::new("get", "{}")).is_ok(), is_allowed, "{urls:?}");
         }
     }
 }

@@ -88,7 +88,12 @@ impl ClusterKvClient {
 
     /// Like [`etcd`](Self::etcd), with a custom HTTP client, such as one with certificates.
     pub fn etcd_through(urls: impl IntoIterator<Item = String>, http: Option<&reqwest::Client>) -> Self {
-        let client = RpcClient::with_transport(Arc::new(EtcdTransport::new(urls, http))).build();
+        Self::etcd_with_client(RpcClient::with_transport(Arc::new(EtcdTransport::new(urls, http))).build())
+    }
+
+    /// Like [`etcd`](Self::etcd), for a client over an [`EtcdTransport`] that has settings of its own, such as
+    /// [`insecure`](traitwire::RpcClientBuilder::insecure).
+    pub fn etcd_with_client(client: RpcClient) -> Self {
         Self { calls: Calls::through_client(client.clone()), stub: KvStub::new(client) }
     }
 

@@ -33,6 +33,7 @@ impl fmt::Display for NoDocument {
 /// # Errors
 /// If the server does not answer in time, answers with an error, or sends anything but JSON of up to 16 MiB.
 pub async fn fetch(http: &HttpClient, url: &str, time: Duration) -> Result<Value, NoDocument> {
+    http.check_cleartext(url).map_err(|refusal| NoDocument::Other(refusal.message().to_owned()))?;
     let requested = http.get(url, time).await;
     let url = crate::log::without_password(url);
     let no_answer = |error: reqwest::Error| {

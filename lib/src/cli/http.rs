@@ -5,15 +5,17 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use clap::builder::BoolishValueParser;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use http::HeaderValue;
 use http::header::AUTHORIZATION;
 use reqwest::{ClientBuilder, NoProxy, Proxy};
 
+use crate::cleartext::CleartextGuard;
 #[cfg(feature = "tls")]
 use crate::tls::{Tls, TlsError, TlsFiles};
 use crate::transport::http_client::http_client_builder;
-use crate::{RpcClient, RpcClientBuilder};
+use crate::{Call, RpcClient, RpcClientBuilder, RpcResult};
 
 /// The largest file of a token. Even a signed token for a proxy is far smaller, so a larger file is the wrong one, and
 /// its content must not be sent to a server.
@@ -53,6 +55,10 @@ struct TokenFile {
     /// A file with the bearer token that identifies the caller.
     #[arg(id = "token_file", long = "token-file", value_name = "FILE", env = "TRAITWIRE_TOKEN_FILE")]
     path: Option<PathBuf>,
+    /// Send credentials to other machines without TLS, on a network that you trust.
+    #[arg(id = "insecure_token", long = "insecure", env = "TRAITWIRE_INSECURE")]
+    #[arg(value_parser = BoolishValueParser::new())]
+    is_insecure: bool,
 }
 
 impl TokenFile {
@@ -161,10 +167,19 @@ impl HttpClient {
             Some(http) => client.http_client(http.clone()),
             None => client,
         };
+        let client = if self.token_file.is_insecure { client.insecure() } else { client };
         match &self.authorization {
             Some(token) => client.header(AUTHORIZATION, token.clone()),
             None => client,
         }
+    }
+
+    /// Fails if [`HttpClient::get`] would send the token to this URL in clear, against the arguments.
+    pub(super) fn check_cleartext(&self, url: &str) -> RpcResult<()> {
+        if self.authorization.is_none() || self.token_file.is_insecure {
+            return Ok(());
+        }
+        CleartextGuard::new(url).check_secret(&Call::new("", ""))
     }
 
     /// Sends a GET request, with the certificates and the token if there are any. `time` is its timeout.

@@ -4,11 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 
 use super::pipeline::Pipeline;
 use super::{RpcClient, Shared};
 use crate::call::CLIENT_ID;
+use crate::cleartext::Insecure;
 use crate::error::Subject;
 use crate::layer::Layer;
 use crate::retry::Retry;
@@ -40,6 +41,7 @@ pub struct RpcClientBuilder {
     target: Target,
     client_id: usize,
     headers: HeaderMap,
+    extensions: Extensions,
     timeout: Duration,
     retry: Retry,
     layers: Vec<Arc<dyn Layer>>,
@@ -72,6 +74,7 @@ impl RpcClientBuilder {
             target,
             client_id: 0,
             headers: HeaderMap::new(),
+            extensions: Extensions::new(),
             timeout: DEFAULT_TIMEOUT,
             retry: Retry::default(),
             layers: Vec::new(),
@@ -87,6 +90,13 @@ impl RpcClientBuilder {
     /// Adds a header to every call.
     pub fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.headers.insert(name, value);
+        self
+    }
+
+    /// Lets the header `Authorization` go to another machine without TLS, for a network that you trust. By default,
+    /// such a call fails with `failed_precondition`, and nothing is sent.
+    pub fn insecure(mut self) -> Self {
+        self.extensions.insert(Insecure);
         self
     }
 
@@ -167,7 +177,7 @@ impl RpcClientBuilder {
             shared: Arc::new(Shared {
                 client_id: self.client_id,
                 headers,
-                extensions: Arc::default(),
+                extensions: Arc::new(self.extensions),
                 default_timeout: self.timeout,
                 timeout: None,
                 retry: None,

@@ -7,7 +7,7 @@ use tokio::runtime::Handle;
 
 use super::connection::serve_connection;
 use super::sockets::descriptors;
-use super::sockets::listener::Listener;
+use super::sockets::listener::{ConnectionInfo, Listener};
 use super::sockets::pool::Pool;
 use super::sockets::socket::Socket;
 use super::state::ServerState;
@@ -36,7 +36,7 @@ pub(super) async fn accept_connections<L: Listener>(listener: &L, state: &Server
     // The kernel's table of descriptors grows now, because growing it under load would stall the server.
     descriptors::preallocate(max_connections().saturating_add(pending).saturating_add(reserved));
     loop {
-        match listener.accept().await {
+        match accept(listener, state).await {
             Ok((socket, info)) => match state.connections().add(max_connections()) {
                 Some(open) => {
                     // `register_here` is how the socket follows its task to another runtime.
@@ -53,7 +53,8 @@ pub(super) async fn accept_connections<L: Listener>(listener: &L, state: &Server
                 }
                 None => log_refused("all connections are in use"),
             },
-            // Either the peer has gone already, or the process has no file descriptors left. Both are temporary.
+            // The peer has gone already or is refused, or the process has no file descriptors left. The next may do
+            // better.
             Err(error) => {
                 log_refused(&error.to_string());
                 let has_made_room = is_out_of_descriptors(&error) && state.connections().make_room();
@@ -65,6 +66,13 @@ pub(super) async fn accept_connections<L: Listener>(listener: &L, state: &Server
         // Open connections are served between any two new ones, so that a flood does not get ahead of them.
         tokio::task::yield_now().await;
     }
+}
+
+/// The next connection. It fails if the server must not answer at the address that the caller has connected to.
+async fn accept<L: Listener>(listener: &L, state: &ServerState) -> io::Result<(L::Connection, ConnectionInfo)> {
+    let (socket, info) = listener.accept().await?;
+    state.check_address(info.local_address).map_err(io::Error::other)?;
+    Ok((socket, info))
 }
 
 fn log_refused(why: &str) {

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::io;
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -90,6 +91,8 @@ impl HttpServer {
                 endpoints: Endpoints::new(),
                 health: HealthChecks::default(),
                 access: Access::default(),
+                credentials_check: None,
+                address_check: None,
                 request_checks: Vec::new(),
                 own_header: None,
                 peer_prefixes: Vec::new(),
@@ -270,6 +273,31 @@ impl HttpServer {
         self
     }
 
+    /// Closes the whole server to strangers, which are the callers for whom `check` returns an error. It gets the
+    /// headers of a request, and the extensions of its connection, such as a
+    /// [`ClientCertificate`](crate::ClientCertificate). A later call replaces the check.
+    ///
+    /// A stranger gets `/livez` and `/readyz` without details, and that error for every other method and page. A
+    /// browser gets a form instead, which asks for a bearer token and then shows the page. A WebSocket is checked once,
+    /// when it is opened, so a [`Layer`] must refuse the calls of a token that has expired since.
+    #[must_use]
+    pub fn require_credentials(
+        mut self,
+        check: impl Fn(&HeaderMap, &Extensions) -> RpcResult<()> + Send + Sync + 'static,
+    ) -> Self {
+        self.parts.credentials_check = Some(Box::new(check));
+        self
+    }
+
+    /// Lets [`HttpServer::serve`] fail if `check` refuses the address of its listener. If the listener does not know
+    /// that, each connection to a refused address is closed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn check_address(mut self, check: impl Fn(IpAddr) -> Result<(), String> + Send + Sync + 'static) -> Self {
+        self.parts.address_check = Some(Box::new(check));
+        self
+    }
+
     /// Refuses requests for which `check` returns an error, before their bodies are read. A WebSocket is checked once,
     /// when it is opened. CORS preflight requests, which have no credentials, are not checked. A [`Layer`]
     /// sees each call.
@@ -335,12 +363,14 @@ impl HttpServer {
     /// calls that are under way have [`Limits::shutdown_timeout`] to finish.
     ///
     /// # Errors
-    /// If the numbers of a gRPC service are invalid, or missing from its file, or if a thread cannot be started.
+    /// If the numbers of a gRPC service are invalid, or missing from its file, or if a thread cannot be started. The
+    /// server of a node also fails if it has no certificates, and other machines can reach the listener.
     pub async fn serve(self, listener: impl Listener, shutdown: impl Future<Output = ()>) -> io::Result<()> {
         // This only checks the Protobuf field numbers, so that a mistake is an error here and not a panic later.
         #[cfg(feature = "grpc")]
         traitwire_schema::grpc::Package::all_in_use(&self.parts.server.services()).map_err(io::Error::other)?;
         let state = ServerState::new(self.parts);
+        state.check_address(listener.local_address()).map_err(io::Error::other)?;
         let pool = Pool::start(self.threads)?;
         let mut shutdown = pin!(shutdown);
         // The same server, but it answers only health checks and `/metrics`.

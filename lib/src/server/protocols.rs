@@ -13,6 +13,7 @@ mod input;
 #[cfg(feature = "documents")]
 mod mcp;
 pub(super) mod router;
+mod strangers;
 mod streams;
 mod text;
 mod websocket;

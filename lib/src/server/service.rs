@@ -2,6 +2,7 @@
 
 mod router;
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fmt;
 use std::task::{Context, Poll};
@@ -82,6 +83,13 @@ impl HttpService {
     /// [`HttpService::router`] with further protocols, or with the methods of a hand-written server.
     pub fn router_with<S: Clone + Send + Sync + 'static>(&self, config: RouterConfig) -> Router<S> {
         router::router(&self.state, config)
+    }
+
+    /// The paths of all methods and pages, in every protocol, without a slash at their beginning. The documents below
+    /// `_schema` are listed there.
+    #[doc(hidden)]
+    pub fn paths(&self) -> BTreeSet<String> {
+        router::all_paths(&self.state)
     }
 
     /// Refuses new calls, and waits until those under way have ended, but no longer than

@@ -10,6 +10,7 @@ mod mount;
 pub(super) mod positional;
 mod replies;
 pub(super) mod stream_pace;
+mod strangers;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -33,6 +34,7 @@ pub(super) use self::mount::Mount;
 use self::positional::PositionalArguments;
 pub(super) use self::replies::reply_too_large;
 use self::stream_pace::StreamPace;
+use self::strangers::{AddressCheck, CredentialsCheck};
 use super::admission::access::Access;
 use super::admission::bodies::Bodies;
 use super::admission::limits::Limits;
@@ -104,6 +106,8 @@ struct Shared {
     large_reply_ms: AtomicU64,
     connections: Arc<Connections>,
     access: Access,
+    credentials_check: Option<CredentialsCheck>,
+    address_check: Option<AddressCheck>,
     request_checks: Vec<RequestCheck>,
     own_header: Option<OwnHeader>,
     peer_prefixes: Vec<String>,
@@ -134,6 +138,8 @@ pub(super) struct ServerParts {
     pub(super) endpoints: Endpoints,
     pub(super) health: HealthChecks,
     pub(super) access: Access,
+    pub(super) credentials_check: Option<CredentialsCheck>,
+    pub(super) address_check: Option<AddressCheck>,
     pub(super) request_checks: Vec<RequestCheck>,
     pub(super) own_header: Option<OwnHeader>,
     /// The prefixes of the methods that are reserved for peers.
@@ -198,6 +204,8 @@ impl ServerState {
                 large_reply_ms: AtomicU64::new(0),
                 connections: Connections::new(),
                 access: parts.access,
+                credentials_check: parts.credentials_check,
+                address_check: parts.address_check,
                 request_checks: parts.request_checks,
                 own_header: parts.own_header,
                 peer_prefixes: parts.peer_prefixes,

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use axum::extract::ConnectInfo;
@@ -100,6 +100,10 @@ impl Tls {
 
 impl<L: Listener> Listener for TlsListener<L> {
     type Connection = TlsConnection<L::Connection>;
+
+    fn local_address(&self) -> Option<IpAddr> {
+        self.inner.local_address()
+    }
 
     fn max_pending(&self) -> usize {
         self.max_handshakes + self.inner.max_pending()

@@ -19,6 +19,7 @@ use super::coalesce::limits::CoalesceLimits;
 use super::interface::Transport;
 use super::items::ItemsBody;
 use crate::call::Call;
+use crate::cleartext::CleartextGuard;
 use crate::envelope;
 use crate::error::{RpcError, RpcResult};
 use crate::grpc::method::{self, GrpcMethod, Message};
@@ -49,6 +50,7 @@ use crate::log::{Excerpt, brief};
 pub struct GrpcTransport {
     /// An invalid URL or service is kept as an error, which every call returns.
     target: RpcResult<Arc<Target>>,
+    cleartext: CleartextGuard,
     compresses: bool,
     max_reply_bytes: usize,
 }
@@ -77,17 +79,18 @@ impl GrpcTransport {
     /// A transport for calls of `services` at `url`, such as `http://127.0.0.1:50051`. A mistake in either is reported
     /// by the first call.
     pub fn new(url: &str, services: &[&'static ServiceDescriptor]) -> Self {
-        Self::with_connector(Connector::new(url), services)
+        Self::with_connector(url, Connector::new(url), services)
     }
 
     #[cfg(feature = "tls")]
     pub(crate) fn with_tls(url: &str, services: &[&'static ServiceDescriptor], config: rustls::ClientConfig) -> Self {
-        Self::with_connector(Connector::new(url).map(|connector| connector.with_tls(config)), services)
+        Self::with_connector(url, Connector::new(url).map(|connector| connector.with_tls(config)), services)
     }
 
-    fn with_connector(connector: RpcResult<Connector>, services: &[&'static ServiceDescriptor]) -> Self {
+    fn with_connector(url: &str, connector: RpcResult<Connector>, services: &[&'static ServiceDescriptor]) -> Self {
         let target = connector.and_then(|connector| Target::new(connector, services)).map(Arc::new);
-        Self { target, compresses: false, max_reply_bytes: CoalesceLimits::default().max_reply_bytes }
+        let cleartext = CleartextGuard::new(url);
+        Self { target, cleartext, compresses: false, max_reply_bytes: CoalesceLimits::default().max_reply_bytes }
     }
 
     /// Compresses requests with gzip. Most servers then do the same with their replies.
@@ -131,6 +134,7 @@ impl Transport for GrpcTransport {
     /// returned reply is empty.
     async fn send(&self, call: Call) -> RpcResult<Bytes> {
         let target = self.target.as_ref().map_err(Clone::clone)?;
+        self.cleartext.check(&call)?;
         let (uri, method) = target.methods.get(&*call.method).ok_or_else(|| {
             let name = Excerpt(&call.method);
             RpcError::unimplemented(format!(

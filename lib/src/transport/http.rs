@@ -56,6 +56,9 @@ impl Transport for HttpTransport {
         'transport: 'call,
         Self: 'call,
     {
+        if let Err(refusal) = self.batcher.client.cleartext.check(&call) {
+            return Box::pin(std::future::ready(Err(refusal)));
+        }
         if call.wants_stream() || call.sends_stream() {
             // A call with a stream gets a request of its own. No batch watches its deadline, so it needs a timer.
             return with_timer(call.deadline, Box::pin(self.batcher.open(call)));

@@ -20,6 +20,7 @@ use super::lines;
 use super::plain_client::PlainClient;
 use super::receive::{connection_error, read_body};
 use crate::call::{Call, FAREWELL, TIMEOUT_MS, TIMEOUT_MS_MAX};
+use crate::cleartext::CleartextGuard;
 use crate::error::foreign::Foreign;
 use crate::error::{Code, RpcError, RpcResult};
 use crate::idempotency::IDEMPOTENT_REPLAYED;
@@ -49,6 +50,7 @@ pub(super) struct HttpClient {
     plain: Option<PlainClient>,
     urls: Mutex<HashMap<String, Arc<MethodUrl>>>,
     batch_support: SharedBatchSupport,
+    pub(super) cleartext: CleartextGuard,
 }
 
 /// The URL of a path, in the forms of both clients.
@@ -79,7 +81,7 @@ impl HttpClient {
     pub(super) fn new(url: &str) -> Self {
         let address = parse(url);
         let is_plain = address.as_ref().is_ok_and(Address::is_plain);
-        Self { plain: is_plain.then(PlainClient::new), ..Self::with_target(address.and_then(connect)) }
+        Self { plain: is_plain.then(PlainClient::new), ..Self::at(url, address.and_then(connect)) }
     }
 
     /// A client that sends its requests with `client`.
@@ -91,7 +93,13 @@ impl HttpClient {
                 "set the Unix socket in your own HTTP client, and use the URL http://localhost",
             )),
         });
-        Self::with_target(target)
+        Self::at(url, target)
+    }
+
+    fn at(url: &str, target: Result<(Connector, Url), RpcError>) -> Self {
+        // The error of an invalid URL says more.
+        let cleartext = if target.is_ok() { CleartextGuard::new(url) } else { CleartextGuard::default() };
+        Self { cleartext, ..Self::with_target(target) }
     }
 
     fn with_target(target: Result<(Connector, Url), RpcError>) -> Self {
@@ -101,6 +109,7 @@ impl HttpClient {
             plain: None,
             urls: Mutex::default(),
             batch_support: SharedBatchSupport::new(BatchSupport::Unknown),
+            cleartext: CleartextGuard::default(),
         }
     }
 

@@ -77,6 +77,8 @@ impl WebSocketTransport {
         if needs_response || is_large || !can_share_request(&self.template, call) {
             return None;
         }
+        // The request that opens a WebSocket has these headers too. HTTP reports the refusal.
+        self.http.batcher.client.cleartext.check(call).ok()?;
         Some(match self.begin(call)? {
             Ok(reply) => Box::pin(reply),
             Err(error) => Box::pin(std::future::ready(Err(error))),

@@ -31,6 +31,8 @@ pub struct Profile {
     /// Presents the certificate of this node to the others, if the cluster uses certificates; see
     /// `NodeConfig::certificate` of `traitwire-raft`.
     pub http: Option<HttpClientSource>,
+    /// Whether the node trusts its network without certificates; see `NodeConfig::insecure` of `traitwire-raft`.
+    pub is_insecure: bool,
 }
 
 impl Profile {

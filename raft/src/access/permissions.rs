@@ -1,9 +1,10 @@
 //! What each caller may call, at a node whose cluster checks them.
 
-use std::time::Duration;
+use std::borrow::Cow;
 
 use tokio::sync::watch;
-use traitwire::log::{Excerpt, LogThrottle};
+use traitwire::http::Extensions;
+use traitwire::log::Excerpt;
 use traitwire::schema::node_services::{is_for_admins, is_for_nodes};
 use traitwire::stream::{self, ItemSender, RpcStream};
 use traitwire::{Bytes, Call, CallContext, ClientCertificate, Code, Layer, Next, RpcError, RpcResult};
@@ -11,6 +12,24 @@ use traitwire_raft_core::caller::{Caller, VIEWER};
 
 use crate::program_name::program_name;
 use crate::services::backup::BACKUP_SERVICE;
+
+/// The caller that a certificate of the cluster names, or that a layer has recognized. Fails for a stranger.
+pub(crate) fn known_caller<'a>(extensions: &'a Extensions, cluster: &str) -> RpcResult<Cow<'a, Caller>> {
+    if let Some(caller) = Caller::from_extensions(extensions, cluster) {
+        return Ok(caller);
+    }
+    let fault = match extensions.get::<ClientCertificate>() {
+        Some(certificate) => format!("`{}` is not a caller of this cluster", Excerpt(&certificate.uris().join(", "))),
+        None => "the caller has no certificate".to_owned(),
+    };
+    // The node's own certificate shows the name of its cluster to anybody.
+    let message = format!(
+        "{fault}: a certificate of the cluster `{cluster}` is needed, or a token if this node accepts them; see \
+         `{program} cert` and `{program} token`",
+        program = program_name()
+    );
+    Err(RpcError::new(Code::Unauthenticated, message))
+}
 
 fn may_call(caller: &Caller, method: &str) -> bool {
     match caller {
@@ -72,7 +91,8 @@ impl Viewer {
 /// Refuses callers that are neither known nor have a certificate of the cluster, and calls that they may not make.
 ///
 /// A layer outside this one can recognize callers in other ways, such as by a token: it leaves a [`Caller`] in the
-/// extensions of the call. See [`HttpServer::outer_layer`](traitwire::HttpServer::outer_layer).
+/// extensions of the call. See [`HttpServer::outer_layer`](traitwire::HttpServer::outer_layer). The server of a node
+/// must also admit such callers, by [`HttpServer::require_credentials`](traitwire::HttpServer::require_credentials).
 #[derive(Debug)]
 pub struct RequireCaller {
     cluster: String,
@@ -84,35 +104,10 @@ impl RequireCaller {
         Self { cluster: cluster.into() }
     }
 
-    /// Logs that a caller was refused as unknown. Anybody can cause that, so it writes at most one line a second.
-    fn log_unknown(&self, call: &Call) {
-        static THROTTLE: LogThrottle = LogThrottle::new(Duration::from_secs(1));
-        // `suppressed` is the number of lines that were left out since the last one.
-        let Some(suppressed) = THROTTLE.permit() else { return };
-        match call.extensions.get::<ClientCertificate>() {
-            Some(certificate) => {
-                let cluster = &self.cluster;
-                let uris = certificate.uris().join(", ");
-                let uris = Excerpt(&uris);
-                tracing::warn!(suppressed, "refused a call: `{uris}` is not a caller of the cluster `{cluster}`");
-            }
-            None => tracing::warn!(suppressed, "refused a call: the caller has no certificate and no token"),
-        }
-    }
-
     /// Fails with `unauthenticated` if the caller is unknown, and with `permission_denied` if its role may not call the
     /// method.
     fn check(&self, call: &Call) -> RpcResult<()> {
-        let Some(caller) = Caller::from_extensions(&call.extensions, &self.cluster) else {
-            self.log_unknown(call);
-            let message = format!(
-                "a certificate of the cluster `{}` is needed, or a token if this node accepts them: see `{program} \
-                 cert` and `{program} token`",
-                self.cluster,
-                program = program_name()
-            );
-            return Err(RpcError::new(Code::Unauthenticated, message));
-        };
+        let caller = known_caller(&call.extensions, &self.cluster)?;
         if Viewer::has_sent(call, &self.cluster) {
             return Viewer::check(call);
         }

@@ -21,6 +21,7 @@ mod traces;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use futures_util::FutureExt;
@@ -33,7 +34,7 @@ use self::identity::Identity;
 pub(super) use self::options::NodeOptions;
 use self::options::{data_directory, listen_address, peer};
 use self::safeguards::Safeguards;
-use self::security::{ClientAuth, RequireToken, refuse_token};
+use self::security::{AcceptedCredentials, ClientAuth};
 use self::settings::check_writable;
 use self::socket::{bind, resolve, url};
 use self::stop::stop_requested;
@@ -118,15 +119,14 @@ pub(super) struct Serve {
     #[command(flatten)]
     certificates: CertificateFiles,
     /// Whether clients identify themselves by certificates; nodes always do. The default is `required`, or `optional`
-    /// with --tokens. Unless it is `required`, anybody can read health checks, metrics, the status and API
-    /// descriptions.
+    /// with --tokens.
     #[arg(long, value_enum, requires = "cert_file")]
     client_auth: Option<ClientAuth>,
     /// Accept the bearer tokens in this file, which `traitwire token` writes, from callers without a certificate.
     #[arg(long, value_name = "FILE", requires = "cert_file")]
     tokens: Option<PathBuf>,
     /// Listen on an address that other machines can reach although there are no certificates. Anybody there can then
-    /// read and change everything.
+    /// read and change everything, and the tokens of callers are forwarded in clear.
     #[arg(long, conflicts_with = "cert_file")]
     insecure: bool,
     /// Answer health checks and /metrics on this address, too, without TLS. Nothing else is served there.
@@ -152,7 +152,7 @@ impl Serve {
         traitwire_schema::grpc::Package::all_in_use(&application().services).map_err(Failure::new)?;
         let tls = self.tls()?;
         let mut config = self.config(tls.as_ref()).await?;
-        let tokens = self.tokens.clone().map(TokenFile::open).transpose()?;
+        let tokens = self.tokens.clone().map(TokenFile::open).transpose()?.map(Arc::new);
         let addresses = resolve(&self.listen).await?;
         self.check_exposure(&addresses, tls.as_ref())?;
         self.check_own_url(&config, &addresses, tls.as_ref())?;
@@ -178,11 +178,14 @@ impl Serve {
             server = server.outer_layer(RequireCaller::new(&config.cluster));
         }
         server = console::add(self.options.configure(server).threads(self.options.threads()));
-        let token_status = tokens.as_ref().map(TokenFile::status);
+        let token_status = tokens.as_deref().map(TokenFile::status);
         let raft = node.as_ref().map(|node| node.raft.clone());
         if let Some(tls) = tls.clone() {
             let host = self.own_host(&config, &addresses, Some(&tls));
             server = Safeguards { tls, host, tokens: token_status.clone() }.watch(server, raft);
+            let cluster = config.cluster.clone();
+            let accepted = AcceptedCredentials { cluster, client_auth: self.client_auth(), tokens: tokens.clone() };
+            server = server.require_credentials(move |headers, extensions| accepted.check(headers, extensions));
         }
         server = server.metrics(|registry| metrics::register(registry, tls.clone(), token_status));
         // Each `outer_layer` goes around the earlier ones. So tokens are recognized before `RequireCaller` runs, and a
@@ -190,13 +193,8 @@ impl Serve {
         let info = document_info();
         server = match tokens {
             Some(tokens) => server.outer_layer(RecognizeTokens(tokens)).document_info(info.bearer_security()),
-            // Without `--tokens`, a token would be ignored, and the call would have all permissions of its certificate.
-            None if tls.is_some() => server.check_requests(refuse_token).document_info(info),
             None => server.document_info(info),
         };
-        if self.client_auth() == ClientAuth::None {
-            server = server.outer_layer(RequireToken);
-        }
         let traces = Traces::start(config.id)?;
         if let Some(traces) = &traces {
             server = server.outer_layer(traces.layer());
@@ -248,6 +246,7 @@ impl Serve {
             .heartbeat(self.options.heartbeat);
         config.peers = peers;
         config.bootstrap = self.bootstrap;
+        config.is_insecure = self.insecure;
         config.join = join;
         config.holds_version = self.options.hold_version;
         config.accepts_changed_replies |= self.options.accepts_changed_results;

@@ -26,6 +26,8 @@ pub(super) struct Others {
     /// The name of the cluster.
     cluster: String,
     http: Option<HttpClientSource>,
+    /// Whether the tokens of callers may be forwarded in clear.
+    is_insecure: bool,
     identity: Option<Arc<IdentityFile>>,
     /// URLs from the command line, which take precedence over those in the membership.
     own_urls: Mutex<OwnUrls>,
@@ -73,9 +75,15 @@ impl Others {
     /// Creates a client for each of the other `peers`. Those are the ones that Raft calls: of the configuration, or
     /// else of the data directory.
     pub(super) fn with_config(config: &NodeConfig, peers: &BTreeMap<NodeId, String>) -> Self {
-        let NodeConfig { id, cluster, http, .. } = config;
+        let NodeConfig { id, cluster, http, is_insecure, .. } = config;
         let own_urls = Mutex::new(OwnUrls::new(peers));
-        let mut others = Self { cluster: cluster.clone(), http: http.clone(), own_urls, ..Self::with_clients(*id, []) };
+        let mut others = Self {
+            cluster: cluster.clone(),
+            http: http.clone(),
+            is_insecure: *is_insecure,
+            own_urls,
+            ..Self::with_clients(*id, [])
+        };
         for (peer, url) in peers {
             if peer != id {
                 let other = others.connect(*peer, url);
@@ -89,7 +97,9 @@ impl Others {
     fn connect(&self, to: NodeId, url: &str) -> Other {
         // With certificates, the client refuses a server whose certificate names another node.
         let http = only_to(self.http.as_ref(), &self.cluster, to);
-        Other::new(Some(url), node_client(http.as_ref(), self.id, url).build())
+        let client = node_client(http.as_ref(), self.id, url);
+        let client = if self.is_insecure { client.insecure() } else { client };
+        Other::new(Some(url), client.build())
     }
 
     /// The nodes that these clients reach.
@@ -99,6 +109,7 @@ impl Others {
             id,
             cluster: String::new(),
             http: None,
+            is_insecure: false,
             identity: None,
             own_urls: Mutex::default(),
             nodes: RwLock::new(nodes),

@@ -9,6 +9,8 @@ use traitwire::{AllowedHost, HttpServer, Listener, Probe, Services};
 use traitwire_raft_client::replicated::cluster_header;
 
 use super::{DynNode, metrics, service};
+use crate::access::exposure::Protection;
+use crate::access::permissions::known_caller;
 use crate::rsm::{memory_limit, server_limits};
 use crate::{Caller, RequireCaller};
 
@@ -17,6 +19,8 @@ const DISK_HANGS_AFTER: Duration = Duration::from_secs(10);
 
 /// How long a node that has failed waits for its connections to close.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
+
+const EXPOSURE_REMEDY: &str = "set `NodeConfig::certificate`, or `NodeConfig::insecure` on a network that you trust";
 
 impl DynNode {
     /// Builds the HTTP server for `services`, with the node's checks of callers, metrics, status page and health
@@ -31,8 +35,13 @@ impl DynNode {
         };
         let mut server = HttpServer::new(services).limits(server_limits(memory_limit()));
         let profile = self.rsm.raft().profile();
-        let has_certificates = profile.http.is_some();
-        if has_certificates {
+        let protection = Protection::new(profile.http.as_ref(), profile.is_insecure);
+        server = server.check_address(move |address| {
+            protection.check(address).map_err(|exposed| format!("{exposed}: {EXPOSURE_REMEDY}"))
+        });
+        if protection == Protection::Certificates {
+            let cluster = profile.cluster.clone();
+            server = server.require_credentials(move |_, extensions| known_caller(extensions, &cluster).map(drop));
             let cluster = profile.cluster.clone();
             server = server.layer(RequireCaller::new(&cluster));
             server = server.recognize_peers(move |extensions| Caller::is_node(extensions, &cluster));
@@ -97,7 +106,8 @@ impl DynNode {
         };
         match failure.into_inner() {
             Some(error) => Err(io::Error::other(error)),
-            None => served,
+            // Applications often spawn this future, and never look at its result.
+            None => served.inspect_err(|error| tracing::error!("the node cannot serve: {error}")),
         }
     }
 

@@ -95,7 +95,9 @@ impl<R: Replicated> Replica<R> {
     /// must reach the listener at the URL that they have for this node.
     ///
     /// # Errors
-    /// The [`FatalError`](crate::FatalError) with which the node has failed.
+    /// The [`FatalError`](crate::FatalError) with which the node has failed. It fails at once if other machines can
+    /// reach the listener, unless the node has a [certificate](NodeConfig::certificate) or is
+    /// [insecure](NodeConfig::insecure).
     pub fn serve<L: Listener, S: Future<Output = ()> + Send>(
         &self,
         listener: L,
@@ -110,9 +112,19 @@ impl<R: Replicated> Replica<R> {
         self.inner.server()
     }
 
-    /// The services themselves, which any node answers, and those through which the nodes reach each other.
+    /// The replicated services and those [beside](Replica::beside) them, for an application's own router or for calls
+    /// within the process. Any node answers them.
+    ///
+    /// The node's own methods, such as those of consensus and backups, are not among them: only [`Replica::server`]
+    /// serves those.
     pub fn services(&self) -> Services {
         self.inner.services()
+    }
+
+    /// All methods of [`Replica::server`] without any of its checks, for simulations and tests.
+    #[doc(hidden)]
+    pub fn unguarded_services(&self) -> Services {
+        self.inner.all_services()
     }
 
     /// The node below the services: its status and its health.
@@ -149,23 +161,38 @@ impl DynReplica {
         let rsm = self.node.rsm().clone();
         let counts_of = self.access.counts;
         let collector = CallCountCollector(move || rsm.try_peek(|_, machine| counts_of(machine)));
-        self.node.server(self.services()).metrics(|registry| registry.register_collector(Box::new(collector)))
+        self.node.server(self.all_services()).metrics(|registry| registry.register_collector(Box::new(collector)))
     }
 
-    /// All that the node serves: the replicated services, those beside them, and its own.
+    /// The replicated services, and those beside them.
     pub(super) fn services(&self) -> Services {
+        self.services_with(self.key_rules())
+    }
+
+    fn key_rules(&self) -> Arc<KeyRules> {
         let methods = self.access.methods;
-        let keys = Arc::new(KeyRules::new(methods.services, methods.received));
+        Arc::new(KeyRules::new(methods.services, methods.received))
+    }
+
+    fn services_with(&self, keys: Arc<KeyRules>) -> Services {
         let mut services = Services::new().mount(ReplicaService {
             rsm: self.node.rsm().clone(),
             leader: self.node.leader(),
             access: self.access,
             live: self.live.clone(),
-            keys: keys.clone(),
+            keys,
         });
         for server in &self.beside {
             services = services.mount(server.clone());
         }
+        services
+    }
+
+    /// All that the node serves: the application's services, and its own.
+    fn all_services(&self) -> Services {
+        let methods = self.access.methods;
+        let keys = self.key_rules();
+        let services = self.services_with(keys.clone());
         let rsm = self.node.rsm().clone();
         let leader = self.node.leader();
         // This adds the node's own services. `inner` is its `rsm` service, whose calls must pass the layers too.

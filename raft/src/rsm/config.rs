@@ -54,6 +54,8 @@ pub struct NodeConfig {
     pub heartbeat: Duration,
     /// See [`NodeConfig::certificate`].
     pub http: Option<HttpClientSource>,
+    /// See [`NodeConfig::insecure`].
+    pub is_insecure: bool,
     /// See [`NodeConfig::hold_version`].
     pub holds_version: bool,
     /// See [`NodeConfig::accept_changed_results`].
@@ -104,6 +106,7 @@ impl NodeConfig {
             election_timeout: Duration::from_millis(200),
             heartbeat: Duration::from_millis(50),
             http: None,
+            is_insecure: false,
             holds_version: false,
             accepts_changed_replies: false,
             quota_bytes: None,
@@ -132,6 +135,15 @@ impl NodeConfig {
     #[must_use]
     pub fn certificate(mut self, http: impl Into<HttpClientSource>) -> Self {
         self.http = Some(http.into());
+        self
+    }
+
+    /// Declares that the network can be trusted. A node without a [certificate](NodeConfig::certificate) then listens
+    /// on addresses that other machines can reach, and forwards the tokens of its callers to the leader in clear.
+    /// Anybody who reaches it can read and change everything.
+    #[must_use]
+    pub fn insecure(mut self) -> Self {
+        self.is_insecure = true;
         self
     }
 

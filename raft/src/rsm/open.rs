@@ -114,6 +114,7 @@ impl DynRsm {
             schema: config.schema.clone(),
             run: Some(RunId::random()),
             http: config.http.clone(),
+            is_insecure: config.is_insecure,
         };
         let transport = Arc::new(RpcTransport::new(profile.clone(), config.id, &peers));
         let (raft, apply_stream) = RaftHandle::start(profile, raft_config, log, transport).map_err(io_error)?;

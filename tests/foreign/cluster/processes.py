@@ -129,7 +129,7 @@ class Cluster:
 
     def get(self, address: str, path: str) -> tuple[int, bytes]:
         connection = self.connect(address)
-        connection.request("GET", f"/{path}")
+        connection.request("GET", f"/{path}", headers={"Authorization": f"Bearer {self.token}"})
         reply = connection.getresponse()
         return reply.status, reply.read()
 

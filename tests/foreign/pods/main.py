@@ -120,10 +120,12 @@ def go_back(operator: Operator) -> None:
 
 
 def check_console(operator: Operator) -> None:
-    """A browser, which has no certificate, gets the page, and with a token the members."""
+    """A browser, which has no certificate, gets the page and the members with a token."""
     url = f"https://{operator.program}.default.svc:7101"
     context = ssl.create_default_context(cafile=operator.certs / "ca.pem")
-    with urllib.request.urlopen(url, context=context, timeout=PATIENCE_SECONDS) as page:
+    token = (operator.home / "ada.token").read_text().strip()
+    request = urllib.request.Request(url, headers={"Authorization": f"Bearer {token}"})
+    with urllib.request.urlopen(request, context=context, timeout=PATIENCE_SECONDS) as page:
         assert b"<title>" in page.read()
     login = [f"--ca={operator.certs}/ca.pem", f"--token-file={operator.home}/ada.token", f"--endpoints={url}"]
     assert "leader" in run(operator.program, "member", "list", *login)

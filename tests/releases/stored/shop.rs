@@ -107,7 +107,7 @@ async fn check(replica: &ShopReplica<Shelves>) {
         assert_eq!(shelves.last_order, 2);
     });
 
-    let reader = StateReaderStub::new(RpcClient::in_process(replica.services()).with(patient()));
+    let reader = StateReaderStub::new(RpcClient::in_process(replica.unguarded_services()).with(patient()));
     for (item, expected) in [("tea", 1), ("jam", 0)] {
         let timers = reader.timers(serde_json::from_value(json!({ "key": item })).unwrap()).await.unwrap().timers;
         assert_eq!(timers.len(), expected, "the timers of `{item}`");

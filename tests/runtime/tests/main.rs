@@ -8,6 +8,7 @@ mod way;
 mod application;
 mod arguments_test;
 mod chains;
+mod cleartext_test;
 mod client_test;
 mod context_test;
 mod farewell_test;

@@ -20,7 +20,7 @@ static NODE: LazyLock<(KvNode, tempfile::TempDir)> = LazyLock::new(|| {
 
 /// Every service of this crate; the test fails when the index names one that is not served here.
 fn servers() -> Vec<Box<dyn Server>> {
-    let node = NODE.0.services();
+    let node = NODE.0.unguarded_services();
     assert_eq!(node.services().len(), SERVICES.len());
     vec![Box::new(node), Box::new(SingleKvServer::new())]
 }

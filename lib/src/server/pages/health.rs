@@ -45,15 +45,9 @@ impl HealthChecks {
 
     /// The response to `GET /{path}`, or `None` if that is not the path of a probe.
     pub(in crate::server) fn respond(&self, path: &str, query: Option<&str>) -> Option<Response<Body>> {
-        let probe = match path {
-            "livez" | "healthz" => Probe::Live,
-            "readyz" => Probe::Ready,
-            _ => return None,
-        };
+        let checks = self.at(path)?;
         let mut lines = String::new();
         let mut is_healthy = true;
-        // Readiness includes liveness.
-        let checks = self.0.iter().filter(|check| check.probe == Probe::Live || probe == Probe::Ready);
         for HealthCheck { name, run, .. } in checks {
             let result = run();
             is_healthy &= result.is_ok();
@@ -71,13 +65,36 @@ impl HealthChecks {
             (true, true) => (StatusCode::OK, format!("{lines}{path} check passed\n")),
             (false, _) => (StatusCode::SERVICE_UNAVAILABLE, format!("{lines}{path} check failed\n")),
         };
-        let mut response = Response::new(Body::from(body));
-        *response.status_mut() = status;
-        let headers = response.headers_mut();
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
-        headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-        Some(response)
+        Some(plain_text(status, body))
     }
+
+    /// The same for a stranger, who learns only whether all checks pass.
+    pub(in crate::server) fn respond_briefly(&self, path: &str) -> Option<Response<Body>> {
+        if self.at(path)?.all(|check| (check.run)().is_ok()) {
+            return Some(plain_text(StatusCode::OK, "ok\n".to_owned()));
+        }
+        Some(plain_text(StatusCode::SERVICE_UNAVAILABLE, format!("{path} check failed\n")))
+    }
+
+    /// The checks of the probe at a path.
+    fn at(&self, path: &str) -> Option<impl Iterator<Item = &HealthCheck> + use<'_>> {
+        let probe = match path {
+            "livez" | "healthz" => Probe::Live,
+            "readyz" => Probe::Ready,
+            _ => return None,
+        };
+        // Readiness includes liveness.
+        Some(self.0.iter().filter(move |check| check.probe == Probe::Live || probe == Probe::Ready))
+    }
+}
+
+fn plain_text(status: StatusCode, body: String) -> Response<Body> {
+    let mut response = Response::new(Body::from(body));
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
 }
 
 #[cfg(test)]

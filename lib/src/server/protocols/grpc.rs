@@ -65,6 +65,12 @@ impl<'a> GrpcRequest<'a> {
         Some(Self { wire, reply: Wire::for_reply(wire, &head.headers), route })
     }
 
+    /// Recognizes a request that could not read an error in plain JSON, without a look at the routes.
+    pub(super) fn by_content_type(head: &Parts) -> Option<Self> {
+        let wire = Wire::new(head).filter(|wire| wire.protocol != Protocol::Connect)?;
+        Some(Self { wire: Some(wire), reply: Wire::for_reply(Some(wire), &head.headers), route: None })
+    }
+
     /// Whether it is in gRPC itself.
     pub(super) fn is_native(&self) -> bool {
         self.reply.protocol == Protocol::Grpc

@@ -37,10 +37,14 @@ const LIST_TTL_MS: u64 = 60_000;
 /// Whether a request is one of this protocol. A method that is itself named `mcp` keeps its path.
 pub(super) fn is_requested(state: &ServerState, head: &Parts) -> bool {
     let has_tools = !state.documents().tools.is_empty();
-    if !has_tools || head.uri.path().trim_matches('/') != "mcp" {
+    if !has_tools || !has_path(head) {
         return false;
     }
     !state.is_only_monitoring() && state.method("mcp").is_none()
+}
+
+pub(super) fn has_path(head: &Parts) -> bool {
+    head.uri.path().trim_matches('/') == "mcp"
 }
 
 pub(super) fn refuse(rejection: Rejection) -> Response<Body> {

@@ -16,6 +16,10 @@ impl GrpcRequest {
         None
     }
 
+    pub(super) fn by_content_type(_: &Parts) -> Option<Self> {
+        None
+    }
+
     pub(super) fn is_native(&self) -> bool {
         match *self {}
     }

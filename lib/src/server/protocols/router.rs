@@ -20,6 +20,7 @@ use super::grpc::{self, GrpcRequest};
 use super::input::Input;
 #[cfg(feature = "documents")]
 use super::mcp;
+use super::strangers;
 use super::streams;
 use super::text::{self, BodyKind};
 use super::websocket;
@@ -50,6 +51,9 @@ pub(in crate::server) async fn respond(
         Some(grpc) if grpc.is_native() => state.access().check_grpc(source.address, &head),
         Some(_) | None => state.access().check(source.address, &head),
     };
+    if let Err(refusal) = state.check_credentials(source, &head) {
+        return source.leave_unread(&body, strangers::answer(state, &head, access, refusal));
+    }
     let mut response = match access {
         Ok(cors) => {
             let accepts_gzip = content::lists_gzip(&head.headers, &header::ACCEPT_ENCODING);
@@ -333,7 +337,14 @@ async fn get(state: &ServerState, path: &str, head: &Parts) -> Result<Response<B
 
 /// Answers health checks and `/metrics`. Returns `None` for other paths.
 fn monitor(state: &ServerState, path: &str, head: &Parts) -> Option<Response<Body>> {
-    if path == "metrics" { state.metrics(&head.headers) } else { state.health().respond(path, head.uri.query()) }
+    if path == "metrics" {
+        return state.metrics(&head.headers);
+    }
+    // Nobody shows credentials to the listener for monitoring.
+    if state.is_only_monitoring() && state.requires_credentials() {
+        return state.health().respond_briefly(path);
+    }
+    state.health().respond(path, head.uri.query())
 }
 
 fn no_batches() -> Rejection {

@@ -109,6 +109,14 @@ pub(super) fn router<S: Clone + Send + Sync + 'static>(state: &ServerState, conf
     router
 }
 
+/// The paths of a router with every protocol.
+pub(super) fn all_paths(state: &ServerState) -> BTreeSet<String> {
+    let mut paths = call_paths(state, &RouterConfig::new().mcp().grpc());
+    paths.extend(state.page_paths());
+    paths.extend(["", "_schema"].map(str::to_owned));
+    paths
+}
+
 /// The paths at which requests reach methods, without a slash at their beginning.
 fn call_paths(state: &ServerState, config: &RouterConfig) -> BTreeSet<String> {
     let mut paths = config.methods.clone();

@@ -50,6 +50,12 @@ pub trait Listener: Send + Sync {
     /// If a connection cannot be accepted at the moment. The server logs the error, pauses and tries again.
     fn accept(&self) -> impl Future<Output = io::Result<(Self::Connection, ConnectionInfo)>> + Send;
 
+    /// The IP address that it is bound to, if it has one. A node without certificates refuses to serve at one that
+    /// other machines can reach.
+    fn local_address(&self) -> Option<IpAddr> {
+        None
+    }
+
     /// The most connections that the listener holds before it returns them, such as during handshakes. The server
     /// leaves file descriptors for them.
     fn max_pending(&self) -> usize {
@@ -116,6 +122,10 @@ impl Listener for TcpListener {
         let mut extensions = Extensions::new();
         extensions.insert(ConnectInfo::<SocketAddr>(peer));
         Ok((socket, ConnectionInfo { local_address, extensions }))
+    }
+
+    fn local_address(&self) -> Option<IpAddr> {
+        self.local_addr().ok().map(|address| address.ip())
     }
 
     #[cfg(unix)]

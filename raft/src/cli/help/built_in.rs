@@ -4,15 +4,17 @@ use crate::cli::manual::{GET_STARTED, Group, Heading, Manual, OTHER_COMMANDS, US
 
 pub(super) const ABOUT_VARIABLES: &str = "Every option has an environment variable, which `--help` of its command \
     names: TRAITWIRE_STATUS_TIMEOUT is --timeout of `status`. Commands share only TRAITWIRE_ENDPOINTS, TRAITWIRE_CA, \
-    TRAITWIRE_CERT, TRAITWIRE_KEY, TRAITWIRE_FORWARD_PROXY, TRAITWIRE_TOKEN_FILE and TRAITWIRE_TOKENS. An option on \
-    the command line overrides its variable, and an empty variable is an error. Flags take true or false.\n\n\
+    TRAITWIRE_CERT, TRAITWIRE_KEY, TRAITWIRE_FORWARD_PROXY, TRAITWIRE_INSECURE, TRAITWIRE_TOKEN_FILE and \
+    TRAITWIRE_TOKENS. An option on the command line overrides its variable, and an empty variable is an error. Flags \
+    take true or false.\n\n\
     --endpoints, --ca, --cert, --key and --token-file may also stand before the command.";
 
 pub(super) static BUILT_IN: Manual =
     Manual { groups: GROUPS, headings: HEADINGS, summaries: SUMMARIES, examples: include_str!("examples.txt") };
 
 /// The last heading of each command that calls a server, the application's own ones included.
-pub(super) const CONNECTION: Heading = heading("Connection", &[], &["endpoints", "token-file", "ca", "cert", "key"]);
+pub(super) const CONNECTION: Heading =
+    heading("Connection", &[], &["endpoints", "token-file", "ca", "cert", "key", "insecure"]);
 
 const GROUPS: &[Group] = &[
     Group { title: GET_STARTED, commands: &["cluster", "serve", "status"] },
@@ -132,6 +134,7 @@ const SUMMARIES: &[(&str, &str)] = &[
     ("debug retry-timers", "Run the timers and tasks that have failed again"),
     ("--endpoints", "The URLs of the nodes"),
     ("--token-file", "A file with the caller's bearer token"),
+    ("--insecure", "Send credentials to other machines without TLS"),
     ("--ca", "The certificate authority (CA) to trust"),
     ("--cert", "The caller's certificate"),
     ("--log-level", "The least level to log"),

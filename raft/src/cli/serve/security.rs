@@ -1,15 +1,17 @@
 //! The options of `serve` that decide how callers identify themselves.
 
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::sync::Arc;
 
-use traitwire::http::HeaderMap;
 use traitwire::http::header::AUTHORIZATION;
-use traitwire::log::LogThrottle;
-use traitwire::{Bytes, Call, ClientCertificate, Code, Layer, Next, RpcError, RpcResult, Tls, TlsError, TlsFiles};
+use traitwire::http::{Extensions, HeaderMap};
+use traitwire::{ClientCertificate, Code, RpcError, RpcResult, Tls, TlsError, TlsFiles};
 
 use super::Serve;
+use super::tokens::TokenFile;
 use crate::Caller;
+use crate::access::exposure::Protection;
+use crate::access::permissions::known_caller;
 use crate::cli::failure::Failure;
 use crate::cli::help::with_program_name;
 use crate::cli::http::CertificateFiles;
@@ -75,65 +77,56 @@ impl Serve {
 
     /// Refuses to serve other machines without certificates, unless `--insecure` allows that.
     pub(super) fn check_exposure(&self, addresses: &[SocketAddr], tls: Option<&Tls>) -> Result<(), Failure> {
-        if tls.is_some() || self.insecure {
-            return Ok(());
-        }
-        let Some(address) = addresses.iter().find(|address| !address.ip().is_loopback()) else { return Ok(()) };
-        Err(Failure::usage(format_args!(
-            "other machines can reach {address}, and anybody there could read and change everything: add --cert, --key \
-             and --ca (see `{} cert`), or --insecure on a network that you trust",
-            program_name()
-        )))
+        let protection = Protection::new(tls, self.insecure);
+        addresses.iter().try_for_each(|address| protection.check(address.ip())).map_err(|exposed| {
+            Failure::usage(format_args!(
+                "{exposed}: add --cert, --key and --ca (see `{} cert`), or --insecure on a network that you trust",
+                program_name()
+            ))
+        })
     }
+}
+
+/// Which credentials a node with certificates accepts. What their owners may do is the task of its layers.
+pub(super) struct AcceptedCredentials {
+    pub(super) cluster: String,
+    pub(super) client_auth: ClientAuth,
+    pub(super) tokens: Option<Arc<TokenFile>>,
+}
+
+impl AcceptedCredentials {
+    /// Fails for the request of a stranger. A token counts before a certificate, as it does for permissions.
+    pub(super) fn check(&self, headers: &HeaderMap, extensions: &Extensions) -> RpcResult<()> {
+        match &self.tokens {
+            Some(tokens) if tokens.knows_caller(headers)? => return Ok(()),
+            Some(_) => {}
+            None => refuse_token(headers)?,
+        }
+        if self.client_auth != ClientAuth::None {
+            return known_caller(extensions, &self.cluster).map(drop);
+        }
+        // Nodes and clients share one address, so the handshake still asks for a certificate. That of a client or an
+        // admin is no substitute for a token.
+        if extensions.get().is_some_and(names_only_nodes) {
+            return known_caller(extensions, &self.cluster).map(drop);
+        }
+        let message = "a call without a token is refused, because this node runs with `--client-auth none`: see \
+                       `traitwire token`";
+        Err(RpcError::new(Code::Unauthenticated, with_program_name(message)))
+    }
+}
+
+fn names_only_nodes(certificate: &ClientCertificate) -> bool {
+    let mut callers = certificate.uris().iter().filter_map(|uri| Caller::from_uri(uri));
+    callers.all(|(_, caller)| matches!(caller, Caller::Node(_)))
 }
 
 /// Refuses a token at a node that knows none. The call would have all permissions of its certificate instead.
-pub(super) fn refuse_token(headers: &HeaderMap) -> RpcResult<()> {
+fn refuse_token(headers: &HeaderMap) -> RpcResult<()> {
     let credentials = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.split_once(' '));
     if credentials.is_some_and(|(_, secret)| secret.starts_with(token::PREFIX)) {
         let message = "this node accepts no tokens: start it with --tokens, or call it without one";
-        return Err(RpcError::new(Code::Unauthenticated, message).not_executed());
+        return Err(RpcError::new(Code::Unauthenticated, message));
     }
     Ok(())
-}
-
-/// The layer for [`ClientAuth::None`]. Nodes and clients share one address, so the handshake still asks for a
-/// certificate. This refuses the calls that rely on that of a client or an admin.
-pub(super) struct RequireToken;
-
-impl RequireToken {
-    /// Refuses a call without an `Authorization` header, unless it may come from another node, since nodes identify
-    /// themselves by certificates. The certificate of a client or an admin is no substitute for a token.
-    fn check(call: &Call) -> RpcResult<()> {
-        static THROTTLE: LogThrottle = LogThrottle::new(Duration::from_secs(1));
-        let is_node = |certificate: &ClientCertificate| {
-            let mut callers = certificate.uris().iter().filter_map(|uri| Caller::from_uri(uri));
-            callers.all(|(_, caller)| matches!(caller, Caller::Node(_)))
-        };
-        // Other layers check the token, and that the certificate names a node of this cluster.
-        if call.headers.contains_key(AUTHORIZATION) || call.extensions.get().is_some_and(is_node) {
-            return Ok(());
-        }
-        if let Some(suppressed) = THROTTLE.permit() {
-            tracing::warn!(suppressed, "refused a call without a token (--client-auth none)");
-        }
-        let message = "a token is needed, because this node runs with `--client-auth none`: see `traitwire token`";
-        Err(RpcError::new(Code::Unauthenticated, with_program_name(message)).not_executed())
-    }
-}
-
-#[traitwire::async_trait]
-impl Layer for RequireToken {
-    async fn call(&self, call: Call, next: Next<'_>) -> RpcResult<Bytes> {
-        Self::check(&call)?;
-        next.run(call).await
-    }
-
-    fn lists_tool(&self, call: &mut Call) -> RpcResult<bool> {
-        Self::check(call).map(|()| true)
-    }
-
-    fn sees_wrapped_calls(&self) -> bool {
-        false
-    }
 }

@@ -23,25 +23,22 @@ use crate::cli::failure::Failure;
 use crate::cli::token::{Entry, Hash, hash};
 use crate::program_name::program_name;
 
-/// How often unknown tokens are logged. Callers may send any number of them.
-const UNKNOWN_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the calls of one caller with its old token are logged.
 const OLD_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A layer that recognizes callers by their tokens, and lets them do what these allow. A call without a token depends
 /// on its certificate.
-pub(super) struct RecognizeTokens(pub(super) TokenFile);
+pub(super) struct RecognizeTokens(pub(super) Arc<TokenFile>);
 
 /// The latest usable contents of the file with the tokens.
 pub(super) struct TokenFile {
     /// The tokens by their hashes.
     known: Arc<RwLock<Known>>,
     last: Mutex<Option<LastCaller>>,
-    unknown_log: LogThrottle,
     status: Arc<TokenStatus>,
 }
 
-/// What the status and the metrics of a node say about its tokens. Anybody may read those, so this names no caller.
+/// What the status and the metrics of a node say about its tokens. Every caller may read those, so this names none.
 #[derive(Default)]
 pub(super) struct TokenStatus {
     reload_error: Mutex<Option<String>>,
@@ -152,11 +149,16 @@ impl TokenFile {
         // Reading may block, for a long time if the disk hangs, and no task may wait for that.
         let thread = std::thread::Builder::new().name("tokens".to_owned());
         thread.spawn(move || reload::watch(&path, &watched, &reported, seen)).map_err(Failure::new)?;
-        Ok(Self { known, last: Mutex::default(), unknown_log: LogThrottle::new(UNKNOWN_LOG_INTERVAL), status })
+        Ok(Self { known, last: Mutex::default(), status })
     }
 
     pub(super) fn status(&self) -> Arc<TokenStatus> {
         Arc::clone(&self.status)
+    }
+
+    /// Whether the headers have a token. Fails for one that is not known.
+    pub(super) fn knows_caller(&self, headers: &HeaderMap) -> RpcResult<bool> {
+        Ok(self.find(headers)?.is_some())
     }
 
     /// Shows the operator that removing the old token of a rotation would lock a caller out.
@@ -203,9 +205,6 @@ impl TokenFile {
             if let Some(recognized) = self.known.read().get(&hash) {
                 return Ok(Some((hash, Arc::clone(recognized))));
             }
-        }
-        if let Some(suppressed) = self.unknown_log.permit() {
-            tracing::warn!(suppressed, "refused a call with an unknown token");
         }
         let message = "this token is not known; the header is `Authorization: Bearer TOKEN`";
         Err(RpcError::new(Code::Unauthenticated, message).not_executed())
@@ -260,8 +259,7 @@ mod tests {
 
     #[test]
     fn a_call_never_inherits_the_caller_of_the_one_before() {
-        let unknown_log = LogThrottle::new(UNKNOWN_LOG_INTERVAL);
-        let file = TokenFile { known: Arc::default(), last: Mutex::default(), unknown_log, status: Arc::default() };
+        let file = TokenFile { known: Arc::default(), last: Mutex::default(), status: Arc::default() };
         let grant = |token: &str, caller: &Caller| {
             let recognized = Recognized { caller: caller.clone(), ..Recognized::new(Entry::default()) };
             file.known.write().insert(hash(token), Arc::new(recognized))

@@ -106,7 +106,7 @@ impl<R: Replicated> Node for Running<R> {
     }
 
     fn services(&self) -> Services {
-        self.replica.services()
+        self.replica.unguarded_services()
     }
 
     fn state(&self) -> Result<SavedState, Violation> {

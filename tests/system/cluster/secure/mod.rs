@@ -7,6 +7,7 @@ mod problems;
 mod quotas;
 mod revocation;
 mod settings;
+mod strangers;
 
 use std::path::Path;
 use std::process::Output;
@@ -86,7 +87,8 @@ impl Secured {
 
     /// The value of a metric of node 1.
     async fn metric(&self, name: &str) -> f64 {
-        let client = self.credentials.tls(None).http_client();
+        self.credentials.cert(&["client", "prometheus"]).await;
+        let client = self.credentials.tls(Some("prometheus")).http_client();
         let response = client.get(format!("{}/metrics", self.machines.url(1))).send().await.unwrap();
         let text = response.text().await.unwrap();
         let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));

@@ -87,7 +87,7 @@ impl Target {
         let (raft, apply_stream) = start_raft(1, seed);
         let rsm = RsmHandle::start(raft.clone(), apply_stream, KvMachine::default(), RsmConfig::default());
         let node = with_watch(KvNode::with_clients(rsm, []));
-        let services = || node.services();
+        let services = || node.unguarded_services();
         let target = Self::new(raft, services(), services());
         let mut status = target.raft.watch();
         let led = status.wait_for(|status| status.role == RaftRole::Leader);

@@ -121,7 +121,7 @@ async fn start(fault: Fault) -> (TallyStub, Arc<Link>) {
     let (raft, applied) = RaftHandle::start("tally", config, Memory::default().open(), transport).unwrap();
     let rsm = RsmHandle::start(raft, applied, Machine::new(Count::default()), RsmConfig::default());
     let link = Arc::new(Link {
-        node: RpcClient::in_process(TallyReplica::<Count>::with_clients(rsm, []).services()),
+        node: RpcClient::in_process(TallyReplica::<Count>::with_clients(rsm, []).unguarded_services()),
         fault,
         free_at: Mutex::new(Instant::now()),
         calls: AtomicUsize::new(0),

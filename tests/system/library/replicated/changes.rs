@@ -179,7 +179,7 @@ async fn a_node_that_cannot_run_the_timers_of_a_snapshot_says_so_and_gets_a_new_
     let new = member::<Renamed>(&mut nodes, 2).await;
     let is_named = |problem: &String| problem.contains("cannot run 1 pending timer of `lots.close`");
     until(PATIENCE, "the problem", async || new.node().status().problem.filter(is_named)).await;
-    let stub = RsmStub::new(RpcClient::in_process(new.services()));
+    let stub = RsmStub::new(RpcClient::in_process(new.unguarded_services()));
     let snapshot = async || soon(stub.overview(OverviewArgs::default())).await.unwrap().snapshot;
     assert_eq!(snapshot().await.map(|it| it.step), Some(LoadStep::Receiving));
 

@@ -112,7 +112,7 @@ async fn node() -> AlarmsReplica<Clock> {
 }
 
 fn stub(node: &AlarmsReplica<Clock>) -> AlarmsStub {
-    AlarmsStub::new(RpcClient::in_process(node.services()))
+    AlarmsStub::new(RpcClient::in_process(node.unguarded_services()))
 }
 
 /// A client of a node, and one of a local server.

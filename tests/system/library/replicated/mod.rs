@@ -6,6 +6,7 @@ mod changes;
 mod consistency;
 mod contract;
 mod effects;
+mod exposure;
 mod forms;
 mod in_force;
 mod inspect;
@@ -214,7 +215,7 @@ async fn a_weak_handle_lives_as_long_as_its_node_runs() {
 async fn a_command_runs_once_although_one_copy_is_forwarded() {
     let folder = tempfile::tempdir().unwrap();
     let node = BankReplica::open(&NodeConfig::new("bank", 1, folder.path()), Accounts::default()).unwrap();
-    let client = RpcClient::in_process(node.services());
+    let client = RpcClient::in_process(node.unguarded_services());
     let forwarded = async |ticket: &str| {
         let options = CallOptions::new().header("x-traitwire-ticket".parse().unwrap(), ticket.parse().unwrap());
         soon(BankStub::new(client.with(options)).deposit("ada", 5)).await

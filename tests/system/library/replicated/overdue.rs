@@ -117,7 +117,7 @@ async fn overdue_timers_raise_an_alert_while_commands_still_run() {
     let (replica, fees) = node();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let urls = [format!("http://{}", listener.local_addr().unwrap())];
-    tokio::spawn(replica.node().serve(replica.node().server(replica.services()), listener, std::future::pending()));
+    tokio::spawn(replica.serve(listener, std::future::pending()));
     fees.start(true, yesterday_ms(), 1).await.unwrap();
     let has_problem = async || (crate::alerts::gauge(&urls[0], "has_problem").await > 0.0).then_some(());
     traitwire_testkit::wait::until(PATIENCE, "a problem", has_problem).await;

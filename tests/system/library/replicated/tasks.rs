@@ -144,7 +144,7 @@ pub(crate) fn start<R: Replicated>(machine: Machine<R>) -> (Replica<R>, RpcClien
     let (raft, applied) = RaftHandle::start("post", config, Memory::default().open(), transport).unwrap();
     let rsm = RsmHandle::start(raft, applied, machine, RsmConfig::default());
     let node = Replica::with_clients(rsm, []);
-    let client = RpcClient::in_process(node.services());
+    let client = RpcClient::in_process(node.unguarded_services());
     (node, client)
 }
 
@@ -319,7 +319,7 @@ async fn a_backup_keeps_its_tasks_paused_and_only_for_a_binary_that_has_them() {
         PostReplica::open_with_tasks(&config, Office::default(), carrier.clone()).unwrap()
     };
     let node = open("first", &Carrier::default());
-    let client = RpcClient::in_process(node.services());
+    let client = RpcClient::in_process(node.unguarded_services());
     soon(PostStub::new(client.clone()).write(1, 2, Kind::Hangs)).await.unwrap();
     let bytes = super::versions::backup(client).await.unwrap();
     node.stop().await;

@@ -24,7 +24,7 @@ type Lowered = reworded::SeatsCalls<mistakes::Lowered>;
 
 pub(super) fn open<R: Replicated<State: Default>>(config: &NodeConfig) -> (Replica<R>, RpcClient) {
     let node = Replica::<R>::open(config, R::State::default()).unwrap();
-    let client = RpcClient::in_process(node.services());
+    let client = RpcClient::in_process(node.unguarded_services());
     (node, client)
 }
 

@@ -126,6 +126,25 @@ async fn a_token_file_above_its_bound_is_refused_before_any_call() {
 }
 
 #[tokio::test]
+async fn a_token_goes_to_another_machine_in_clear_only_with_insecure() {
+    let (server, folder) = super::server().await;
+    std::fs::write(folder.path().join("token"), "secret").unwrap();
+    // `127.1` leads to 127.0.0.1, but a client does not count that spelling as this machine.
+    let url = server.url().replace("127.0.0.1", "127.1");
+    for command in [
+        &["kv", "list", "--endpoints", &url][..],
+        &["call", "range", "{}", "--endpoints", &url],
+        &["schema", "probe", &url],
+    ] {
+        let arguments = [command, &["--token-file", "token"]].concat();
+        let (code, said) = run_in(folder.path(), &[], &arguments).await;
+        assert!(code != exit::SUCCESS && said.contains("--insecure"), "{command:?}: {code} {said}");
+        let (code, said) = run_in(folder.path(), &[("TRAITWIRE_INSECURE", "1")], &arguments).await;
+        assert_eq!(code, exit::SUCCESS, "{command:?}: {said}");
+    }
+}
+
+#[tokio::test]
 async fn a_moment_may_begin_with_a_minus_and_a_doubtful_one_gets_a_warning() {
     let (server, _folder) = super::server().await;
     assert_eq!(traitwire(server.url(), &["kv", "put", "colour", "blue"]).await.0, exit::SUCCESS);

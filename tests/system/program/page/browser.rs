@@ -147,6 +147,13 @@ impl Browser {
         self.send(Method::POST, &format!("/element/{element}/value"), json!({ "text": text })).await;
     }
 
+    /// Enters a token into the form that a secured node shows to strangers.
+    pub(crate) async fn sign_in(&self, token: &str) {
+        self.until("document.querySelector('#sign-in')?.hidden === false").await;
+        self.fill("#sign-in-token", token).await;
+        self.click("#sign-in button").await;
+    }
+
     /// Presses keys, wherever the focus is. WebDriver has letters of its own for keys such as Tab.
     pub(crate) async fn press(&self, keys: &str) {
         let key = |kind: &'static str| move |letter: char| json!({ "type": kind, "value": letter });

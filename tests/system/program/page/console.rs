@@ -194,15 +194,19 @@ async fn tokens(browser: Arc<Browser>) {
     let secured = Secured::start().await;
     let token = secured.add_token("ada", &["--read", "config/"]).await;
     browser.open(&secured.machines.url(1)).await;
-    browser.until(&shows("#live", "A token is needed")).await;
-    browser.until("document.querySelector('#token-dialog').open").await;
+    browser.sign_in("tw_guessed").await;
+    browser.until(&shows("#sign-in-state", "does not accept this token")).await;
+    browser.sign_in(&token).await;
+    browser.until("document.querySelector('#tiles li')").await;
     let height = "return document.querySelector('#tiles').parentNode.offsetHeight";
     let without_figures = browser.run(height).await;
-    browser.fill("#token-input", &token).await;
-    browser.click("#token-dialog button.primary").await;
     browser.until(&shows("#health", "All 3 nodes serve")).await;
     browser.until(HAS_FIGURES).await;
     assert_eq!(browser.run(height).await, without_figures, "figures that arrive late move the buttons below them");
+    // The console has the mode and the policy that it would have without the sign-in.
+    assert_eq!(browser.run("return document.compatMode").await, "CSS1Compat");
+    let policy = browser.run("return document.head.querySelector('meta[http-equiv]').content").await;
+    assert!(policy.as_str().unwrap().starts_with("default-src 'none'; script-src 'sha256-"), "{policy}");
     browser.until("document.querySelector('#backup').hidden && document.querySelector('#data-tab').hidden").await;
     browser.click("#keys-tab").await;
     browser.until(&shows("#keys-state", "`ada` may not read")).await;
@@ -247,4 +251,6 @@ async fn tokens(browser: Arc<Browser>) {
     }
     browser.click(".intro a[href='../']").await;
     browser.until(&format!("document.querySelector('#health') && {}", shows("#health", "All 3 nodes serve"))).await;
+    browser.click("nav a[href='metrics']").await;
+    browser.until("document.querySelector('pre')?.textContent.includes('traitwire_server')").await;
 }

@@ -172,7 +172,7 @@ async fn viewer(browser: Arc<Browser>) {
 
     // A worker may follow the events, but read nothing else.
     browser.open(&format!("{}/#page=events", machines.url(1))).await;
-    log_in(&worker).await;
+    browser.sign_in(&worker).await;
     browser.until(&format!("{offered} === 'Cluster,Events'")).await;
     let arrives = async || {
         call("jobs.add", json!({ "task": "print" })).await.unwrap();

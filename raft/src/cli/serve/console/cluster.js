@@ -226,8 +226,7 @@ function showLive(className, text) {
 /** Notes the status of whichever node answers, and returns whether one has. */
 async function readStatus() {
   // A server without replication has no status.
-  const response = await fetch(isAlone ? "livez" : "status", { signal: AbortSignal.timeout(STATUS_MS) })
-    .catch(() => null);
+  const response = await fetchPage(isAlone ? "livez" : "status", STATUS_MS).catch(() => null);
   const status = await response?.json().catch(() => null);
   if (response?.ok && status?.id) seen.set(status.id, { problem: status.problem, at: performance.now() });
   // A proxy in front of the node answers with these.

@@ -254,7 +254,7 @@ async function followMetrics() {
   showNode();
   for (;;) {
     try {
-      const response = await fetch("metrics", { signal: AbortSignal.timeout(SILENT_MS) });
+      const response = await fetchPage("metrics", SILENT_MS);
       if (response.ok) noteLook(parseMetrics(await response.text()));
     } catch { /* The state of the connection is shown at the top. */ }
     const isCurrent = showNode();

@@ -129,6 +129,14 @@ async function request(method, body, { headers: own = {}, signal = AbortSignal.t
 }
 
 /**
+ * Fetches a page of the node, such as its status.
+ * @param {string} path
+ * @param {number} ms How long that may take.
+ */
+const fetchPage = (path, ms) =>
+  fetch(path, { headers: token ? { Authorization: `Bearer ${token}` } : {}, signal: AbortSignal.timeout(ms) });
+
+/**
  * Whether a call was refused because its caller is unknown, or may not make it.
  * @param {Failure} failure
  */
