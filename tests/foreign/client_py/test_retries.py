@@ -47,7 +47,7 @@ class Nodes:
         self.now = 0
         http = (httpx.AsyncClient if is_async else httpx.Client)(transport=httpx.MockTransport(self.answer))
         client = replicated.AsyncClient if is_async else replicated.Client
-        self.client = client("http://a, http://b/,http://c", http=http, token=lambda: f"t{len(self.sent)}\n")
+        self.client = client("https://a, https://b/,https://c", http=http, token=lambda: f"t{len(self.sent)}\n")
 
     def sleep(self, seconds):
         # A real wait is never too short.

@@ -42,6 +42,26 @@ await story("a URL that cannot work fails at once, and shows no password", async
   }
 });
 
+await story("a token goes to another machine in clear only with `insecure`", async () => {
+  const headers = { authorization: "Bearer sesame" };
+  const refusal = { code: "failed_precondition", executed: "no", message: /`insecure: true`/ };
+  const exposed = ["http://kv.example", "HTTP://10.0.0.1", "http://127.0.0.1.example", "http://localhost@kv.example"];
+  for (const url of exposed) {
+    const ofClient = mock([reply], { headers: () => headers }, [url]);
+    await assert.rejects(ofClient.counter.add(1), refusal, url);
+    await assert.rejects(all(ofClient.counter.events(0)), refusal, url);
+    const ofCall = mock([reply], {}, url);
+    await assert.rejects(ofCall.counter.add(1, { headers }), refusal, url);
+    assert.deepEqual([ofClient.sent, ofCall.sent], [[], []]);
+    assert.equal(await ofCall.counter.add(1), 7);
+    assert.equal(await mock([reply], { headers, insecure: true }, url).counter.add(1), 7);
+  }
+  const local = ["http://localhost:1", "http://127.9.9.9", "http://[::1]:1", "http://[::ffff:127.0.0.1]"];
+  for (const url of ["https://kv.example", ...local]) {
+    assert.equal(await mock([reply], { headers }, url).counter.add(1), 7);
+  }
+});
+
 await story("each attempt asks for its headers, and keeps its key", async () => {
   let count = 0;
   const headers = async () => new Headers({ Authorization: `t${++count}`, "Idempotency-Key": `k${count}` });

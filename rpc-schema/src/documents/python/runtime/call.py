@@ -134,6 +134,11 @@ class _Call(Generic[_Reply]):
             if not _text("token", token).strip() and "authorization" not in headers:
                 raise RpcError(self.method.name, "invalid_argument", "the `token` is empty", self.executed)
             headers.setdefault("authorization", "Bearer " + _text("token", token).strip())
+        if "authorization" in headers and not self.cluster.takes_credentials[self.node]:
+            host = httpx.URL(self.cluster.urls[self.node]).netloc.decode()
+            remedy = "use https://, or `insecure=True` on a network that you trust"
+            message = f"credentials are not sent to {host} without TLS: {remedy}"
+            raise RpcError(self.method.name, "failed_precondition", message, self.executed)
         if server_seconds < _WAIT_MAX:
             headers["connect-timeout-ms"] = str(max(round(server_seconds * 1_000), 1))
         if self.last_failure and self.refusals.last != "busy":

@@ -21,6 +21,7 @@ class Client(_Services):
         cert: The PEM file of a client certificate.
         key: The PEM file of its private key.
         headers: Headers of every call.
+        insecure: Lets the token, or the header `Authorization`, go to another machine without TLS.
         timeout: For how many seconds a call is retried. A method's longer timeout extends it. `None` is no limit.
         attempt_timeout: How long a call that is safe to repeat waits for one node: the method's timeout, or 5 s. It
             doubles each time it runs out, so that a slow call can finish.
@@ -38,13 +39,14 @@ class Client(_Services):
         cert: _Path | None = None,
         key: _Path | None = None,
         headers: Mapping[str, str] | None = None,
+        insecure: bool = False,
         timeout: float | None = _CALL_TIME,
         attempt_timeout: float | None = None,
         concurrency: int = _CONCURRENCY,
         streams: int = _STREAMS,
         http: httpx.Client | None = None,
     ) -> None:
-        credentials = _Credentials(token, headers)
+        credentials = _Credentials(token, headers, insecure)
         # A report of an error shows the variables of this frame.
         del token, headers
         cluster = _Cluster(urls, credentials, timeout, attempt_timeout)
@@ -76,13 +78,14 @@ class AsyncClient(_AsyncServices):
         cert: _Path | None = None,
         key: _Path | None = None,
         headers: Mapping[str, str] | None = None,
+        insecure: bool = False,
         timeout: float | None = _CALL_TIME,
         attempt_timeout: float | None = None,
         concurrency: int = _CONCURRENCY,
         streams: int = _STREAMS,
         http: httpx.AsyncClient | None = None,
     ) -> None:
-        credentials = _Credentials(token, headers)
+        credentials = _Credentials(token, headers, insecure)
         # A report of an error shows the variables of this frame.
         del token, headers
         cluster = _Cluster(urls, credentials, timeout, attempt_timeout)

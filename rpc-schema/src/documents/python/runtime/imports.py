@@ -10,6 +10,7 @@ import builtins
 import email.utils
 import importlib.util
 import inspect
+import ipaddress
 import json
 import logging
 import math

@@ -48,6 +48,7 @@ class _Limits:
 class _Credentials:
     token: str | Callable[[], object] | None
     headers: Mapping[str, str] | None
+    is_insecure: bool
 
 
 class _Cluster:
@@ -56,6 +57,8 @@ class _Cluster:
     ) -> None:
         self.urls = _checked_urls(urls)
         self.credentials = credentials
+        # Whether each URL may get the header `Authorization`.
+        self.takes_credentials = [credentials.is_insecure or _is_private(url) for url in self.urls]
         self.timeout = math.inf if timeout is None else timeout
         self.attempt_timeout = attempt_timeout
         # All calls stay with this node until it fails.
@@ -89,6 +92,17 @@ def _checked_urls(urls: str | Sequence[str]) -> list[str]:
             shown = re.sub(r"^(\w+://)?.*@", r"\1", url)
             raise ValueError(f"{shown!r} is not a valid server URL: write one such as 'http://127.0.0.1:7101'")
     return checked
+
+
+def _is_private(url: str) -> bool:
+    """Whether no other machine can read what is sent to a URL."""
+    parsed = httpx.URL(url)
+    if parsed.scheme == "https" or parsed.host == "localhost":
+        return True
+    try:
+        return ipaddress.ip_address(parsed.host.removeprefix("::ffff:")).is_loopback
+    except ValueError:
+        return False
 
 
 def _text(option: str, value: object) -> str:

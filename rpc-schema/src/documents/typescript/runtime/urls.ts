@@ -43,6 +43,13 @@ function flawOfUrl(url: string): string | undefined {
   return undefined;
 }
 
+/** Whether another machine could read what is sent to this URL. `URL` has one spelling for each address. */
+function isCleartext(url: string): boolean {
+  const parsed = parsedUrl(url);
+  const loopback = /^(localhost|127(\.\d+){3}|\[::1\]|\[::ffff:7f\w\w:\w+\])$/;
+  return parsed?.protocol === "http:" && !loopback.test(parsed.hostname);
+}
+
 /** What a browser does not say when it has failed to fetch this URL. */
 function hintForPage(url: string, hasAnswered: boolean): string {
   const page = pageUrl();
