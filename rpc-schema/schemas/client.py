@@ -18,6 +18,7 @@ import builtins
 import email.utils
 import importlib.util
 import inspect
+import ipaddress
 import json
 import logging
 import math
@@ -622,6 +623,7 @@ class _Limits:
 class _Credentials:
     token: str | Callable[[], object] | None
     headers: Mapping[str, str] | None
+    is_insecure: bool
 
 
 class _Cluster:
@@ -630,6 +632,8 @@ class _Cluster:
     ) -> None:
         self.urls = _checked_urls(urls)
         self.credentials = credentials
+        # Whether each URL may get the header `Authorization`.
+        self.takes_credentials = [credentials.is_insecure or _is_private(url) for url in self.urls]
         self.timeout = math.inf if timeout is None else timeout
         self.attempt_timeout = attempt_timeout
         # All calls stay with this node until it fails.
@@ -663,6 +667,17 @@ def _checked_urls(urls: str | Sequence[str]) -> list[str]:
             shown = re.sub(r"^(\w+://)?.*@", r"\1", url)
             raise ValueError(f"{shown!r} is not a valid server URL: write one such as 'http://127.0.0.1:7101'")
     return checked
+
+
+def _is_private(url: str) -> bool:
+    """Whether no other machine can read what is sent to a URL."""
+    parsed = httpx.URL(url)
+    if parsed.scheme == "https" or parsed.host == "localhost":
+        return True
+    try:
+        return ipaddress.ip_address(parsed.host.removeprefix("::ffff:")).is_loopback
+    except ValueError:
+        return False
 
 
 def _text(option: str, value: object) -> str:
@@ -1193,6 +1208,11 @@ class _Call(Generic[_Reply]):
             if not _text("token", token).strip() and "authorization" not in headers:
                 raise RpcError(self.method.name, "invalid_argument", "the `token` is empty", self.executed)
             headers.setdefault("authorization", "Bearer " + _text("token", token).strip())
+        if "authorization" in headers and not self.cluster.takes_credentials[self.node]:
+            host = httpx.URL(self.cluster.urls[self.node]).netloc.decode()
+            remedy = "use https://, or `insecure=True` on a network that you trust"
+            message = f"credentials are not sent to {host} without TLS: {remedy}"
+            raise RpcError(self.method.name, "failed_precondition", message, self.executed)
         if server_seconds < _WAIT_MAX:
             headers["connect-timeout-ms"] = str(max(round(server_seconds * 1_000), 1))
         if self.last_failure and self.refusals.last != "busy":
@@ -6074,6 +6094,7 @@ class Client(_Services):
         cert: The PEM file of a client certificate.
         key: The PEM file of its private key.
         headers: Headers of every call.
+        insecure: Lets the token, or the header `Authorization`, go to another machine without TLS.
         timeout: For how many seconds a call is retried. A method's longer timeout extends it. `None` is no limit.
         attempt_timeout: How long a call that is safe to repeat waits for one node: the method's timeout, or 5 s. It
             doubles each time it runs out, so that a slow call can finish.
@@ -6091,13 +6112,14 @@ class Client(_Services):
         cert: _Path | None = None,
         key: _Path | None = None,
         headers: Mapping[str, str] | None = None,
+        insecure: bool = False,
         timeout: float | None = _CALL_TIME,
         attempt_timeout: float | None = None,
         concurrency: int = _CONCURRENCY,
         streams: int = _STREAMS,
         http: httpx.Client | None = None,
     ) -> None:
-        credentials = _Credentials(token, headers)
+        credentials = _Credentials(token, headers, insecure)
         # A report of an error shows the variables of this frame.
         del token, headers
         cluster = _Cluster(urls, credentials, timeout, attempt_timeout)
@@ -6129,13 +6151,14 @@ class AsyncClient(_AsyncServices):
         cert: _Path | None = None,
         key: _Path | None = None,
         headers: Mapping[str, str] | None = None,
+        insecure: bool = False,
         timeout: float | None = _CALL_TIME,
         attempt_timeout: float | None = None,
         concurrency: int = _CONCURRENCY,
         streams: int = _STREAMS,
         http: httpx.AsyncClient | None = None,
     ) -> None:
-        credentials = _Credentials(token, headers)
+        credentials = _Credentials(token, headers, insecure)
         # A report of an error shows the variables of this frame.
         del token, headers
         cluster = _Cluster(urls, credentials, timeout, attempt_timeout)

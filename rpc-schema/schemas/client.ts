@@ -2781,6 +2781,8 @@ const $CLUSTER_HEADER = "x-traitwire-cluster";
 export interface ClientOptions {
   /** Headers of every call. A function is called before each attempt, so it can renew a token. */
   headers?: $HeaderList | (() => $HeaderList | Promise<$HeaderList>);
+  /** Lets the header `Authorization` go to another machine without TLS, for a network that you trust. */
+  insecure?: boolean;
   /** As for `fetch`: with `"include"`, a page sends its cookies to another origin. */
   credentials?: "omit" | "same-origin" | "include";
   /** What makes the requests, in place of the global `fetch`. */
@@ -3014,6 +3016,11 @@ export class Transport {
       throw withRefusal(new RpcError(call.method, "invalid_argument", message, "no"), "final");
     }
     const headers: Record<string, string> = { ...call.headers(), "Content-Type": body.type, ...more };
+    if (options.insecure !== true && headerOf(headers, "authorization") !== undefined && isCleartext(url)) {
+      const remedy = "use https://, or `insecure: true` on a network that you trust";
+      const message = `credentials are not sent to ${parsedUrl(url)?.host} without TLS: ${remedy}`;
+      throw withRefusal(new RpcError(call.method, "failed_precondition", message, "no"), "final");
+    }
     // A caller that names a cluster itself has chosen.
     const hasChosen = headerOf(headers, $CLUSTER_HEADER) !== undefined;
     // Only a server that has shown the header gets it, so that the CORS rules of others need not allow it.
@@ -3467,6 +3474,13 @@ function flawOfUrl(url: string): string | undefined {
   if (parsed.username !== "" || parsed.password !== "") return "put its credentials into the header `Authorization`";
   if (/[?#]/.test(url)) return "remove its `?` or `#`, which would hide the name of the method";
   return undefined;
+}
+
+/** Whether another machine could read what is sent to this URL. `URL` has one spelling for each address. */
+function isCleartext(url: string): boolean {
+  const parsed = parsedUrl(url);
+  const loopback = /^(localhost|127(\.\d+){3}|\[::1\]|\[::ffff:7f\w\w:\w+\])$/;
+  return parsed?.protocol === "http:" && !loopback.test(parsed.hostname);
 }
 
 /** What a browser does not say when it has failed to fetch this URL. */
