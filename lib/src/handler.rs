@@ -25,6 +25,7 @@ use crate::error::{RpcError, RpcResult};
 use crate::layer::wrapped::{ServerLayers, WrappedLayers};
 use crate::layer::{Endpoint, Layer, Next, Runs};
 use crate::log::{Excerpt, LogThrottle};
+use crate::sync::Mutex;
 
 /// How often panics are logged. Callers may be able to cause any number of them.
 const PANIC_LOG_INTERVAL: Duration = Duration::from_secs(1);
@@ -144,7 +145,7 @@ impl Handler {
         let wrapped = Arc::new(WrappedLayers {
             layers: Arc::clone(&self.layers),
             headers: Arc::clone(&call.headers),
-            stream_arguments: call.wants_stream().then(|| call.arguments.clone()),
+            stream_arguments: call.wants_stream().then(|| Mutex::new(call.arguments.clone())),
         });
         let server = Arc::clone(&self.server);
         let endpoint =
@@ -153,6 +154,9 @@ impl Handler {
             // The block also catches the panic of a layer that has not returned its future yet.
             let layered = async { Next::new(&layers.all, &endpoint).run(call).await };
             let result = AssertUnwindSafe(layered).catch_unwind().await;
+            if let Some(arguments) = &endpoint.wrapped.stream_arguments {
+                *arguments.lock() = Bytes::new();
+            }
             // This releases the guard, unless a handler that has moved to its own task still holds it.
             drop(endpoint);
             match result {

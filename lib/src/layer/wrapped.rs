@@ -14,14 +14,16 @@ use super::{Endpoint, Layer, Next};
 use crate::Code;
 use crate::call::{Call, CallContext};
 use crate::error::{RpcError, RpcResult};
+use crate::sync::Mutex;
 
 /// The layers of a server, for one call that may wrap others.
 pub struct WrappedLayers {
     pub(crate) layers: Arc<ServerLayers>,
     /// The headers as the outermost layer got them.
     pub(crate) headers: Arc<HeaderMap>,
-    /// The same for the arguments, if the caller wants a stream.
-    pub(crate) stream_arguments: Option<Bytes>,
+    /// The same for the arguments, if the caller wants a stream. They are released when the call has ended: its stream
+    /// keeps these layers, and must not keep its request among the bodies of the server.
+    pub(crate) stream_arguments: Option<Mutex<Bytes>>,
 }
 
 /// The layers of a server, from the outermost to the innermost.
@@ -85,8 +87,8 @@ impl WrappedLayers {
     }
 
     /// The arguments that the caller has sent, if it wants a stream.
-    pub fn stream_arguments(&self) -> Option<&Bytes> {
-        self.stream_arguments.as_ref()
+    pub fn stream_arguments(&self) -> Option<Bytes> {
+        self.stream_arguments.as_ref().map(|arguments| arguments.lock().clone())
     }
 
     /// Runs the layers around `finish`, for a call inside the current one. `describe` looks up its method.

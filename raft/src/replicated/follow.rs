@@ -69,7 +69,8 @@ pub(super) async fn follow(
             let answer_query = |arguments| state.answer_query(query.name, arguments);
             let Admitted { arguments, context } = admit_live(methods, query, arguments.clone(), answer_query).await?;
             let arguments = text(&arguments)?;
-            let subscription = context.scope(async { state.live().subscribe(state.clone(), query.name, arguments) }).await;
+            let subscription =
+                context.scope(async { state.live().subscribe(state.clone(), query.name, arguments) }).await;
             // Another node may have shown this caller a later state.
             unless_outdated(&*state, state.catch_up()).await?;
             WatchPermit::generate(async move |items| unless_outdated(&*state, subscription.send_answers(items)).await)

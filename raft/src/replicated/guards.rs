@@ -32,7 +32,7 @@ pub(super) async fn admit_live<F: Future<Output = RpcResult<Bytes>> + Send>(
         return Ok(Admitted { arguments, context: CallContext::current().unwrap_or_default() });
     };
     // A layer that rewrites the arguments under both names must not get its own result.
-    let sent = layers.stream_arguments().unwrap_or(&arguments).clone();
+    let sent = layers.stream_arguments().unwrap_or_else(|| arguments.clone());
     let answered = &Mutex::new(None);
     let answer_query = &answer_query;
     let run_query = |call: Call| async move {

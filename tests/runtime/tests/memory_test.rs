@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use traitwire::stream::{self, RpcStream, StreamExt};
-use traitwire::{Code, Executed, HttpServer, Limits, RpcClient, RpcResult};
+use traitwire::{Bytes, Call, Code, Executed, HttpServer, Layer, Limits, Next, RpcClient, RpcResult};
 
 use crate::common::soon;
 
@@ -90,9 +90,13 @@ impl Holder for Hands {
 }
 
 async fn start(limits: Limits) -> (SocketAddr, RpcClient) {
+    serve(HttpServer::new(HolderServer::new(Hands)).limits(limits)).await
+}
+
+async fn serve(server: HttpServer) -> (SocketAddr, RpcClient) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    tokio::spawn(HttpServer::new(HolderServer::new(Hands)).limits(limits).serve(listener, std::future::pending()));
+    tokio::spawn(server.serve(listener, std::future::pending()));
     (address, RpcClient::new(format!("http://{address}"), 1))
 }
 
@@ -145,6 +149,26 @@ async fn a_stream_is_charged_for_its_arguments_and_for_an_item_that_it_makes_ahe
     drop(first);
     // The server frees the room once it has noticed that the caller has gone.
     soon(async { while holder.keep(text.clone()).await.is_err() {} }).await;
+}
+
+struct PassOn;
+
+#[traitwire::async_trait]
+impl Layer for PassOn {
+    async fn call(&self, call: Call, next: Next<'_>) -> RpcResult<Bytes> {
+        next.run(call).await
+    }
+}
+
+#[tokio::test]
+async fn an_open_stream_behind_a_layer_leaves_the_room_for_bodies_to_others() {
+    let limits = Limits::default().body_bytes(100_000).total_body_bytes(200_000);
+    let (_, client) = serve(HttpServer::new(HolderServer::new(Hands)).limits(limits).layer(PassOn)).await;
+    let holder = HolderStub::new(client);
+    let mut open = Vec::new();
+    for _ in 0..5 {
+        open.push(soon(holder.keep("x".repeat(70_000))).await.unwrap());
+    }
 }
 
 #[tokio::test]
