@@ -481,7 +481,7 @@ impl Kv for KvState {
         })
     }
 
-    fn list_leases(&self, cx: &ApplyContext) -> Vec<LeaseInfo> {
+    fn list_leases(&self, cx: &ApplyContext) -> RpcResult<Vec<LeaseInfo>> {
         self.leases.list(log_time_ms(cx))
     }
 

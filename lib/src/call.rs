@@ -328,6 +328,12 @@ impl CallContext {
         CURRENT.try_with(|context| context.memory.clone()).ok().flatten()
     }
 
+    /// The longest answer that a query may build for the call that this task serves.
+    pub(crate) fn answer_bytes_max() -> usize {
+        let limit = CURRENT.try_with(|context| context.memory.as_ref().map(|memory| memory.answer_bytes_max));
+        limit.ok().flatten().unwrap_or(usize::MAX)
+    }
+
     /// The layers for calls inside the one that this task serves.
     pub(crate) fn current_layers() -> Option<Arc<dyn Any + Send + Sync>> {
         CURRENT.try_with(|context| context.wrapped.clone()).ok().flatten()

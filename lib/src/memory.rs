@@ -6,6 +6,7 @@
 //!   connection takes anyway.
 //! - The charge is a [`Reservation`], which is stored with those bytes and so ends when they are freed.
 //! - Room is reserved before the bytes are allocated, wherever their number can be known by then.
+//! - The budgets are not all meant to be full at once. While the process is short of memory, they shrink.
 #![cfg_attr(not(feature = "server"), allow(dead_code, reason = "only a server creates budgets"))]
 
 mod budget;
@@ -16,7 +17,7 @@ use std::sync::Arc;
 pub(crate) use self::budget::without_spare_room;
 pub(crate) use self::budget::{Budget, Holding, Reservation};
 #[cfg(feature = "server")]
-pub(crate) use self::budget::{NoRoom, UNCOUNTED_BYTES};
+pub(crate) use self::budget::{NoRoom, Shortage, UNCOUNTED_BYTES};
 
 /// The budgets that the calls of one caller draw on: those of all clients, of the peers, or of one IP address.
 #[derive(Debug)]
@@ -34,4 +35,6 @@ pub(crate) struct Memory {
     pub(crate) streams: Arc<Budget>,
     /// Replies and items that their callers have not read yet.
     pub(crate) replies: Arc<Budget>,
+    /// The longest answer to a query that is worth encoding.
+    pub(crate) answer_bytes_max: usize,
 }

@@ -208,9 +208,9 @@ impl Kv for Notes {
         true
     }
 
-    fn list_leases(&self, _: &ApplyContext) -> Vec<LeaseInfo> {
+    fn list_leases(&self, _: &ApplyContext) -> RpcResult<Vec<LeaseInfo>> {
         self.note(Access::Read, KeyRange::default());
-        Vec::new()
+        Ok(Vec::new())
     }
 
     fn expire_leases(&mut self, _: &ApplyContext) -> u64 {

@@ -148,7 +148,7 @@ pub trait Kv {
 
     /// Lists all leases.
     #[rpc(name = "lease.list", timeout = "2s")]
-    fn list_leases(&self, cx: &ApplyContext) -> Vec<LeaseInfo>;
+    fn list_leases(&self, cx: &ApplyContext) -> RpcResult<Vec<LeaseInfo>>;
 
     /// Ends the leases whose time is over, and returns how many. The nodes do that by themselves.
     #[rpc(name = "lease.expire", timeout = "2s", frees_space)]

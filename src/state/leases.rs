@@ -14,6 +14,9 @@ const LEASES_MAX: usize = 100_000;
 /// The greatest number of leases of one owner, so that it leaves enough to others.
 const LEASES_PER_OWNER_MAX: usize = 1_000;
 
+/// A list copies the owner of each lease, twice on its way out. With this bound, all leases can have names of 160 bytes.
+const LISTED_OWNER_BYTES_MAX: u64 = 16 << 20;
+
 /// About how much memory a lease takes beside its owner, and a key of it beside its text.
 const LEASE_BYTES: usize = 256;
 const KEY_BYTES: usize = 96;
@@ -177,7 +180,14 @@ impl Leases {
         }
     }
 
-    pub(super) fn list(&self, now_ms: u64) -> Vec<LeaseInfo> {
+    pub(super) fn list(&self, now_ms: u64) -> RpcResult<Vec<LeaseInfo>> {
+        let owner_bytes: u64 = self.by_owner.iter().map(|(owner, leases)| json_bytes(owner) * *leases as u64).sum();
+        if owner_bytes > LISTED_OWNER_BYTES_MAX {
+            return Err(RpcError::resource_exhausted(format!(
+                "the owners of all leases have {owner_bytes} bytes, and a list may have {LISTED_OWNER_BYTES_MAX}: use \
+                 shorter owners"
+            )));
+        }
         let leases = self.by_id.iter().map(|(id, lease)| LeaseInfo {
             lease: *id,
             ttl_ms: lease.ttl_ms,
@@ -185,7 +195,7 @@ impl Leases {
             keys: lease.keys.len() as u64,
             owner: lease.owner.as_deref().map(str::to_owned),
         });
-        leases.collect()
+        Ok(leases.collect())
     }
 
     /// All leases: id, time to live, and when it ends.

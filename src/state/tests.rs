@@ -158,6 +158,21 @@ fn a_transaction_does_all_or_the_other_thing() {
 }
 
 #[test]
+fn leases_are_not_listed_while_their_owners_are_too_long_together() {
+    let mut log = Log::default();
+    let cx = log.cx();
+    // Each of these owners takes 6,000 bytes as JSON.
+    for number in 0..2_800 {
+        let cx = log.cx();
+        log.state.grant_lease(&cx, 10_000, Some(format!("{}{}", "\u{1}".repeat(1_000), number % 3))).unwrap();
+        if number == 2_700 {
+            assert_eq!(log.state.list_leases(&cx).unwrap().len(), 2_701);
+        }
+    }
+    assert!(log.state.list_leases(&cx).unwrap_err().message().contains("16777216"));
+}
+
+#[test]
 fn keys_disappear_with_their_lease() {
     let mut log = Log::default();
     let cx = log.cx();
@@ -168,7 +183,7 @@ fn keys_disappear_with_their_lease() {
     log.seconds = 9;
     let cx = log.cx();
     log.state.renew_lease(&cx, lease, None).unwrap();
-    assert_eq!(log.state.list_leases(&cx)[0].keys, 1);
+    assert_eq!(log.state.list_leases(&cx).unwrap()[0].keys, 1);
     log.seconds = 18;
     assert_eq!(log.names(KeyRange::default()), ["held", "moved"]);
     log.seconds = 19;
@@ -212,7 +227,7 @@ fn a_snapshot_has_everything_and_those_of_earlier_versions_can_be_read() {
     copy.restore(&mut snapshot).unwrap();
     let cx = ApplyContext::new(before.revision, Duration::ZERO, 0);
     assert_eq!(copy.range(&cx, Range::new(KeyRange::default())), before);
-    assert_eq!(copy.list_leases(&cx)[0].keys, 34);
+    assert_eq!(copy.list_leases(&cx).unwrap()[0].keys, 34);
     assert_eq!(copy.next_lease_due(), Some(Duration::from_secs(5)));
 
     copy.restore(&mut &b"[\"a\",\"x\",3]\n[\"b\",\"\",1]\n[\"none\",\"\",0]\n"[..]).unwrap();

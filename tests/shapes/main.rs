@@ -40,6 +40,9 @@ trait Shapes {
     #[rpc(live)]
     fn text(&self, id: String, bytes: usize) -> String;
 
+    /// This many texts of a thousand characters, each of which takes six bytes in JSON.
+    fn texts(&self, count: usize) -> Vec<String>;
+
     /// Changes all texts, and emits an event of `bytes` letters.
     fn change(&mut self, cx: &ShapesContext, bytes: usize);
 }
@@ -135,6 +138,10 @@ impl Shapes for State {
 
     fn text(&self, _id: String, bytes: usize) -> String {
         (self.changes % 10).to_string().repeat(bytes)
+    }
+
+    fn texts(&self, count: usize) -> Vec<String> {
+        vec!["\u{1}".repeat(1_000); count]
     }
 
     fn change(&mut self, cx: &ShapesContext, bytes: usize) {

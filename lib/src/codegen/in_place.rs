@@ -10,8 +10,9 @@ use serde::de::{Deserialize, DeserializeOwned, Deserializer, Error, Visitor};
 use traitwire_schema::MethodDescriptor;
 
 use super::bounds::{Method, checks};
-use super::respond::{encode_reply, encode_reply_into, typed_error, unencodable};
+use super::respond::{encode_answer, encode_reply, typed_error, unencodable};
 use super::status::Status;
+use crate::call::CallContext;
 use crate::error::{RpcError, RpcResult};
 use crate::json::decode::{self, Charge};
 use crate::json::encode;
@@ -150,7 +151,9 @@ fn unwritten<R: DeserializeOwned + Serialize + Send + 'static>(
     method: &'static MethodDescriptor,
     reply: R,
 ) -> Unwritten {
-    Box::new(move |buffer| encode_reply_into(method, &reply, buffer))
+    // Another thread may do the writing, outside the context of the call.
+    let bytes_max = CallContext::answer_bytes_max();
+    Box::new(move |buffer| encode_answer(method, &reply, buffer, bytes_max))
 }
 
 /// Where arguments come from.

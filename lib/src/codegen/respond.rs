@@ -87,7 +87,7 @@ pub(super) fn encode_reply<R>(method: &'static MethodDescriptor, reply: &R) -> R
 where
     R: DeserializeOwned + Serialize,
 {
-    encode_reply_into(method, reply, String::new())
+    reply_or_error(method, encode::typed(reply))
 }
 
 /// Encodes a message that a command of a replicated service has made: an event, or the arguments of a timer.
@@ -95,12 +95,29 @@ pub fn encode_message<T: DeserializeOwned + Serialize>(method: &MethodDescriptor
     encode::typed(message).map_err(|error| unencodable(method, "message", &error))
 }
 
-/// The JSON of a reply, written into `buffer`, which must be empty. Fails for a value that JSON cannot hold.
-pub(super) fn encode_reply_into<R>(method: &'static MethodDescriptor, reply: &R, buffer: String) -> RpcResult<String>
+/// The JSON of a query's answer, written into `buffer`, which must be empty. Fails for a value that JSON cannot hold,
+/// and stops beyond `bytes_max`, since an answer can be as large as the whole state.
+pub(super) fn encode_answer<R>(
+    method: &MethodDescriptor,
+    answer: &R,
+    buffer: String,
+    bytes_max: usize,
+) -> RpcResult<String>
 where
     R: DeserializeOwned + Serialize,
 {
-    reply_or_error(method, encode::typed_into(reply, buffer))
+    encode::typed_into(answer, buffer, bytes_max).map_err(|error| answer_error(method, &error, bytes_max))
+}
+
+#[cold]
+fn answer_error(method: &MethodDescriptor, error: &Unencodable, bytes_max: usize) -> RpcError {
+    if !error.is_too_long() {
+        return unencodable(method, "reply", error);
+    }
+    RpcError::resource_exhausted(format!(
+        "the answer of `{}` would exceed {bytes_max} bytes, the limit of this server: ask for a part of it",
+        method.name
+    ))
 }
 
 #[inline]

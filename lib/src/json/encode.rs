@@ -21,6 +21,13 @@ pub(crate) enum Unencodable {
     Lost(Loss),
 }
 
+impl Unencodable {
+    /// Whether the writer has stopped at its limit.
+    pub(crate) fn is_too_long(&self) -> bool {
+        matches!(self, Self::Failed(error) if error.io_error_kind() == Some(std::io::ErrorKind::OutOfMemory))
+    }
+}
+
 impl std::fmt::Display for Unencodable {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
@@ -34,7 +41,7 @@ impl std::fmt::Display for Unencodable {
 /// `Some(None)`.
 #[inline]
 pub(crate) fn untyped<T: Serialize + ?Sized>(message: &T) -> Result<String, Unencodable> {
-    let (json, may_have_lost) = writer::write(&message, String::new()).map_err(Unencodable::Failed)?;
+    let (json, may_have_lost) = writer::write(&message, String::new(), usize::MAX).map_err(Unencodable::Failed)?;
     if may_have_lost && let Some(loss) = loss::find(&message) {
         return Err(Unencodable::Lost(loss));
     }
@@ -47,14 +54,19 @@ pub(crate) fn untyped<T: Serialize + ?Sized>(message: &T) -> Result<String, Unen
 /// is an error only if it does not come back the same.
 #[inline]
 pub(crate) fn typed<T: Serialize + DeserializeOwned>(message: &T) -> Result<String, Unencodable> {
-    typed_into(message, String::new())
+    typed_into(message, String::new(), usize::MAX)
 }
 
 /// Encodes a message into `buffer`, which must be empty, for a receiver that decodes it as the same type. Fails for a
-/// value that JSON cannot hold, such as NaN or `Some(None)`, unless the type's own decoding restores it.
+/// value that JSON cannot hold, such as NaN or `Some(None)`, unless the type's own decoding restores it. Also fails
+/// for a list or a map that goes on beyond `bytes_max`.
 #[inline]
-pub(crate) fn typed_into<T: Serialize + DeserializeOwned>(message: &T, buffer: String) -> Result<String, Unencodable> {
-    unless_lost(writer::write(message, buffer), message, tally_of::<T>)
+pub(crate) fn typed_into<T: Serialize + DeserializeOwned>(
+    message: &T,
+    buffer: String,
+    bytes_max: usize,
+) -> Result<String, Unencodable> {
+    unless_lost(writer::write(message, buffer, bytes_max), message, tally_of::<T>)
 }
 
 /// Decodes JSON as a `T`, and encodes that again. `None` if it does not fit. A value that cannot be encoded again gives

@@ -11,6 +11,13 @@ use crate::error::RpcError;
 /// that a few large messages never lock out many small ones.
 const SMALL_BYTES: usize = 64 << 10;
 
+/// While the process is short of memory, a large reservation finds room only if all others together take at most this
+/// part of the budget. So one message of any size still passes, and can free memory.
+const SHORTAGE_PART: usize = 8;
+
+/// Says whether the process is short of memory. It may take some microseconds.
+pub(crate) type Shortage = fn() -> bool;
+
 /// Messages of up to this size are not counted: a connection takes more memory than that anyway.
 pub(crate) const UNCOUNTED_BYTES: usize = 1 << 10;
 
@@ -40,7 +47,7 @@ pub(crate) enum Holding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct NoRoom {
     holding: Holding,
-    limit: usize,
+    pub(crate) limit: usize,
     /// Whether it is the share of one address, and not the budget of the whole server.
     pub(crate) is_share: bool,
 }
@@ -73,6 +80,7 @@ pub(crate) struct Budget {
     used: AtomicUsize,
     /// The budget that this one is a share of. What is reserved here is reserved there, too.
     whole: Option<Arc<Self>>,
+    shortage: Option<Shortage>,
 }
 
 /// Bytes taken from a budget. They are returned when this is dropped.
@@ -84,12 +92,18 @@ pub(crate) struct Reservation {
 
 impl Budget {
     pub(crate) fn new(holding: Holding, limit: usize) -> Arc<Self> {
-        Arc::new(Self { holding, limit, used: AtomicUsize::new(0), whole: None })
+        Self::shrinking(holding, limit, None)
+    }
+
+    /// A budget that shrinks during a `shortage`.
+    pub(crate) fn shrinking(holding: Holding, limit: usize, shortage: Option<Shortage>) -> Arc<Self> {
+        Arc::new(Self { holding, limit, used: AtomicUsize::new(0), whole: None, shortage })
     }
 
     /// A budget of `limit` bytes within this one.
     pub(crate) fn share(self: &Arc<Self>, limit: usize) -> Arc<Self> {
-        Arc::new(Self { holding: self.holding, limit, used: AtomicUsize::new(0), whole: Some(Arc::clone(self)) })
+        let whole = Some(Arc::clone(self));
+        Arc::new(Self { holding: self.holding, limit, used: AtomicUsize::new(0), whole, shortage: None })
     }
 
     /// The budget that this one is a share of, or else itself.
@@ -114,7 +128,14 @@ impl Budget {
 
     /// Whether the part that large reservations may use is used up, here or in the whole.
     pub(crate) fn is_full(&self) -> bool {
-        self.used() >= self.limit_for_large() || self.whole.as_ref().is_some_and(|whole| whole.is_full())
+        let is_full = self.used() >= self.limit_for_large() || self.is_short_beside(0);
+        is_full || self.whole.as_ref().is_some_and(|whole| whole.is_full())
+    }
+
+    /// Whether a shortage leaves no room for a large reservation that has `own_bytes` already.
+    fn is_short_beside(&self, own_bytes: usize) -> bool {
+        self.used().saturating_sub(own_bytes) > self.limit / SHORTAGE_PART
+            && self.shortage.is_some_and(|is_short| is_short())
     }
 
     /// Whether unchecked reservations have taken more than the limit, here or in the whole.
@@ -162,6 +183,9 @@ impl Budget {
     /// Takes `bytes` for a reservation that then has `total_bytes`. Takes nothing unless there is room both in this
     /// budget and in the one that it is a share of.
     fn take(&self, bytes: usize, total_bytes: usize) -> Result<(), NoRoom> {
+        if total_bytes > SMALL_BYTES && self.is_short_beside(total_bytes - bytes) {
+            return Err(NoRoom { limit: self.limit / SHORTAGE_PART, ..self.no_room() });
+        }
         // Large reservations must leave a quarter of the budget free, so that they never lock out small ones.
         let room = if total_bytes <= SMALL_BYTES { self.limit } else { self.limit_for_large() };
         let add = |used: usize| used.checked_add(bytes).filter(|used| *used <= room);
@@ -269,6 +293,20 @@ mod tests {
         drop((large, rest));
         assert_eq!(budget.used(), SMALL_BYTES);
         assert!(small.grow(1).is_ok());
+    }
+
+    #[test]
+    fn a_shortage_lets_large_messages_pass_one_at_a_time() {
+        for (is_short, expected_large) in [((|| false) as Shortage, 6), (|| true, 1)] {
+            let budget = Budget::shrinking(Holding::Bodies, 8 << 20, Some(is_short));
+            let share = budget.share(8 << 20);
+            let mut first = share.reserve(1 << 20).unwrap();
+            first.grow(1).expect("its own bytes do not count against it");
+            let others: Vec<_> = std::iter::from_fn(|| share.reserve((1 << 20) - 1).ok()).collect();
+            assert_eq!(1 + others.len(), expected_large);
+            assert_eq!(share.is_full(), is_short());
+            assert!(share.reserve(SMALL_BYTES).is_ok());
+        }
     }
 
     #[test]

@@ -88,6 +88,7 @@ impl HttpServer {
                 server: Arc::new(server),
                 layers: Vec::new(),
                 limits: Limits::default(),
+                shortage: None,
                 endpoints: Endpoints::new(),
                 health: HealthChecks::default(),
                 access: Access::default(),
@@ -124,6 +125,14 @@ impl HttpServer {
     #[must_use]
     pub fn limits(mut self, limits: Limits) -> Self {
         self.parts.limits = limits;
+        self
+    }
+
+    /// Holds far fewer large requests, replies and streams while `is_short` says that the process is short of memory.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shrink_while(mut self, is_short: fn() -> bool) -> Self {
+        self.parts.shortage = Some(is_short);
         self
     }
 

@@ -48,7 +48,7 @@ use crate::error::{RpcError, RpcResult};
 use crate::handler::Handler;
 use crate::layer::Layer;
 use crate::log::LogThrottle;
-use crate::memory::Memory;
+use crate::memory::{Memory, Shortage};
 
 /// The largest number of permits that a semaphore can have on any platform. Tokio keeps three bits for itself.
 const PERMITS_MAX: usize = u32::MAX as usize >> 3;
@@ -135,6 +135,7 @@ pub(super) struct ServerParts {
     pub(super) server: Arc<dyn Server>,
     pub(super) layers: Vec<Arc<dyn Layer>>,
     pub(super) limits: Limits,
+    pub(super) shortage: Option<Shortage>,
     pub(super) endpoints: Endpoints,
     pub(super) health: HealthChecks,
     pub(super) access: Access,
@@ -171,7 +172,7 @@ impl ServerState {
         let handler = Handler::new(server, layers);
         let health = Arc::new(parts.health);
         let services = handler.services();
-        let memory = Memory::for_clients(&limits);
+        let memory = Memory::for_clients(&limits, parts.shortage);
         Self {
             only_monitoring: false,
             mount: Mount::Whole,

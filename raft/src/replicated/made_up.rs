@@ -53,9 +53,9 @@ impl Outcomes {
         for _ in 0..TRIES_MAX {
             let json = json!({ variant: generator.value(document).ok()? }).to_string();
             // A failed call is tried again, and a result that cannot be stored never reaches `then`.
-            match (self.declared.read_result)(self.declared.method, &json) {
-                Some(attempted @ (Attempted::Succeeded(Ok(_)) | Attempted::Refused(Ok(_)))) => return Some(attempted),
-                Some(_) | None => {}
+            let attempted = (self.declared.read_result)(self.declared.method, &json);
+            if matches!(attempted, Some(Attempted::Succeeded(Ok(_)) | Attempted::Refused(Ok(_)))) {
+                return attempted;
             }
         }
         None

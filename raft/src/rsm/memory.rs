@@ -12,6 +12,9 @@ const RESERVED_BYTES: u64 = 64 << 20;
 /// What a node needs beside its state: its log cache, the latest events, and the messages in flight.
 pub(super) const OVERHEAD_BYTES: u64 = 128 << 20;
 
+/// About what the shares of bodies, replies, streams and uncommitted entries add up to on the largest node.
+const IN_FLIGHT_BYTES_MAX: u64 = 512 << 20;
+
 /// The files that limit the memory of a control group, each with its controller. Version 2 of cgroups has no name for
 /// it.
 const GROUP_LIMIT_FILES: [(&str, &str); 3] =
@@ -29,6 +32,17 @@ pub(super) fn resident_bytes() -> u64 {
 pub(crate) fn memory_limit() -> Option<u64> {
     static LIMIT: LazyLock<Option<u64>> = LazyLock::new(read_memory_limit);
     if platform::is_simulated() { None } else { *LIMIT }
+}
+
+/// Whether so little memory is left that the calls in flight could use it up, if each took its whole share.
+pub(crate) fn is_short_of_memory() -> bool {
+    memory_limit().is_some_and(|memory| resident_bytes() > shortage_begins_at(memory))
+}
+
+/// The state stops growing at half of the memory. So a shortage begins above that, where a full node does not get by
+/// itself: at 280 of 448 MiB.
+fn shortage_begins_at(memory: u64) -> u64 {
+    memory - IN_FLIGHT_BYTES_MAX.min(memory / 8 * 3)
 }
 
 /// The memory that the shares of caches, replies and changed rows are parts of. This is half of it, because all shares
@@ -94,6 +108,13 @@ fn group_of<'a>(controller: &str, groups: &'a str) -> Option<&'a str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shortage_begins_above_half_of_the_memory() {
+        for (memory_mib, expected_mib) in [(192, 120), (448, 280), (4_096, 3_584)] {
+            assert_eq!(shortage_begins_at(memory_mib << 20) >> 20, expected_mib);
+        }
+    }
 
     #[test]
     fn the_lowest_limit_of_a_group_and_those_above_it_counts() {

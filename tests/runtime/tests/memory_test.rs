@@ -43,12 +43,14 @@ struct Lists {
     any: Vec<Value>,
 }
 
+type TenTexts = (String, String, String, String, String, String, String, String, String, String);
+
 /// It takes 256 bytes.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 struct Wide {
     #[serde(skip_serializing_if = "Option::is_none")]
-    texts: Option<(String, String, String, String, String, String, String, String, String, String)>,
+    texts: Option<TenTexts>,
     #[serde(skip_serializing_if = "Option::is_none")]
     number: Option<u64>,
 }

@@ -28,14 +28,15 @@ fn room_for(text: &str) -> usize {
 }
 
 /// The JSON of a message, written to an empty buffer. Also returns whether a value may have been lost: NaN, infinity
-/// and `Some(None)` are all written as null.
+/// and `Some(None)` are all written as null. It stops in a list or a map once it has more than `bytes_max`, with an
+/// error of the kind `OutOfMemory`.
 #[inline]
-pub(super) fn write<T: Serialize>(message: &T, buffer: String) -> Result<(String, bool)> {
+pub(super) fn write<T: Serialize>(message: &T, buffer: String, bytes_max: usize) -> Result<(String, bool)> {
     // This asks whether the linked serde_json still marks raw JSON with the private name that this writer looks for.
     if !verbatim::is_understood() {
         return write_by_serde(message);
     }
-    let mut writer = Writer::new(buffer);
+    let mut writer = Writer::new(buffer, bytes_max);
     let written = message.serialize(&mut writer);
     writer.finish(written)
 }
@@ -48,6 +49,7 @@ fn write_by_serde(message: &dyn erased_serde::Serialize) -> Result<(String, bool
 
 struct Writer {
     out: Vec<u8>,
+    bytes_max: usize,
     may_have_lost: bool,
     /// Whether the next string is JSON already.
     is_verbatim: bool,
@@ -55,10 +57,10 @@ struct Writer {
 
 impl Writer {
     #[inline]
-    fn new(buffer: String) -> Self {
+    fn new(buffer: String, bytes_max: usize) -> Self {
         // A new buffer costs less than growing an empty one.
         let out = if buffer.capacity() < FIRST_BYTES { Vec::with_capacity(FIRST_BYTES) } else { buffer.into_bytes() };
-        Self { out, may_have_lost: false, is_verbatim: false }
+        Self { out, bytes_max, may_have_lost: false, is_verbatim: false }
     }
 
     #[inline]
@@ -91,6 +93,11 @@ impl Writer {
         self.out.push(b'"');
         self.out.extend_from_slice(text.as_bytes());
         self.write("\"")
+    }
+
+    #[inline]
+    fn check_size(&self) -> Result<()> {
+        if self.out.len() > self.bytes_max { Err(Error::io(io::ErrorKind::OutOfMemory.into())) } else { Ok(()) }
     }
 
     /// Writes the name of a field or a variant.
@@ -259,6 +266,7 @@ macro_rules! elements {
 
             #[inline]
             fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
+                self.writer.check_size()?;
                 value.serialize(self.next())
             }
 
@@ -310,6 +318,7 @@ impl SerializeMap for Parts<'_> {
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
+        self.writer.check_size()?;
         self.writer.write(":")?;
         value.serialize(&mut *self.writer)
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::limits::Limits;
-use crate::memory::{Budget, Holding, Memory};
+use crate::memory::{Budget, Holding, Memory, Shortage};
 
 /// Messages that are still arriving on WebSockets may take this part of the room for bodies: by default 16 MiB.
 const ARRIVING_PART: usize = 4;
@@ -15,9 +15,9 @@ fn room_for(total_bytes: usize, largest_bytes: usize) -> usize {
 }
 
 impl Memory {
-    /// The budgets of all clients together.
-    pub(in crate::server) fn for_clients(limits: &Limits) -> Self {
-        Self::with_bodies(limits, limits.total_body_bytes)
+    /// The budgets of all clients together, which shrink during a `shortage`.
+    pub(in crate::server) fn for_clients(limits: &Limits, shortage: Option<Shortage>) -> Self {
+        Self::with_bodies(limits, limits.total_body_bytes, shortage)
     }
 
     /// The budgets of the peers. Clients cannot use up the room for their requests.
@@ -25,19 +25,22 @@ impl Memory {
         Self {
             streams: Arc::clone(&clients.streams),
             replies: Arc::clone(&clients.replies),
-            ..Self::with_bodies(limits, limits.total_peer_body_bytes)
+            ..Self::with_bodies(limits, limits.total_peer_body_bytes, None)
         }
     }
 
-    fn with_bodies(limits: &Limits, total_body_bytes: usize) -> Self {
+    fn with_bodies(limits: &Limits, total_body_bytes: usize, shortage: Option<Shortage>) -> Self {
+        let budget = |holding, limit| Budget::shrinking(holding, limit, shortage);
+        let replies = budget(Holding::Replies, limits.unread_reply_bytes);
         let arriving_bytes = room_for(total_body_bytes / ARRIVING_PART, limits.body_bytes);
         Self {
-            bodies: Budget::new(Holding::Bodies, room_for(total_body_bytes, limits.body_bytes)),
-            arriving_messages: Budget::new(Holding::Bodies, arriving_bytes),
-            decoded: Budget::new(Holding::DecodedArguments, room_for(0, limits.decoded_bytes)),
+            bodies: budget(Holding::Bodies, room_for(total_body_bytes, limits.body_bytes)),
+            arriving_messages: budget(Holding::Bodies, arriving_bytes),
+            decoded: budget(Holding::DecodedArguments, room_for(0, limits.decoded_bytes)),
             decoded_bytes_max: limits.decoded_bytes,
-            streams: Budget::new(Holding::Streams, limits.total_stream_bytes),
-            replies: Budget::new(Holding::Replies, limits.unread_reply_bytes),
+            streams: budget(Holding::Streams, limits.total_stream_bytes),
+            answer_bytes_max: limits.reply_bytes.min(replies.limit_for_large()),
+            replies,
         }
     }
 
@@ -54,6 +57,7 @@ impl Memory {
             decoded_bytes_max: self.decoded_bytes_max,
             streams: share(&self.streams, 0),
             replies: share(&self.replies, limits.reply_bytes),
+            answer_bytes_max: self.answer_bytes_max,
         }
     }
 }

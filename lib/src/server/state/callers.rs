@@ -134,7 +134,7 @@ mod tests {
     fn connections_from_one_address_have_one_share() {
         let callers = Callers::default();
         let limits = Limits::default().concurrent_calls(3);
-        let memory = Memory::for_clients(&limits);
+        let memory = Memory::for_clients(&limits, None);
         let quota = |address| callers.quota(&connection(address), &limits, &memory);
         let first = quota("10.0.0.1:1").unwrap();
         assert_eq!(first.calls.available_permits(), 2, "half, and the rest of the division");

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use super::ServerState;
 use crate::error::{RpcError, RpcResult};
 use crate::memory::{Budget, Reservation, UNCOUNTED_BYTES};
-use crate::server::admission::limits::Limits;
 
 /// How long after a large reply further ones are expected.
 const LARGE_REPLY_MEMORY: Duration = Duration::from_secs(1);
@@ -51,18 +50,19 @@ impl ServerState {
     /// Reserves room for a reply until its caller has read it. Fails if the reply is too large or there is no room. In
     /// the second case it may also close a connection whose caller has stopped reading.
     pub(in crate::server) fn reserve_reply(&self, bytes: usize) -> RpcResult<Reservation> {
-        let Limits { reply_bytes, unread_reply_bytes, .. } = self.limits();
-        if bytes > *reply_bytes {
-            return Err(reply_too_large(*reply_bytes));
+        let reply_bytes = self.limits().reply_bytes;
+        if bytes > reply_bytes {
+            return Err(reply_too_large(reply_bytes));
         }
         let counted = self.shared.memory.replies.counted_size(bytes);
-        if let Ok(reservation) = self.unread_replies().reserve(counted) {
-            return Ok(reservation);
-        }
+        let limit = match self.unread_replies().reserve(counted) {
+            Ok(reservation) => return Ok(reservation),
+            Err(no_room) => no_room.limit,
+        };
         // This reply is lost, but later ones may find room.
         self.shared.connections.close_most_stalled();
         let message = format!(
-            "callers have not read {unread_reply_bytes} bytes of replies, the limit of this server: the call has run, \
+            "callers have not read {limit} bytes of replies, the limit of this server: the call has run, \
              and its reply is dropped"
         );
         Err(RpcError::resource_exhausted(message).maybe_executed())

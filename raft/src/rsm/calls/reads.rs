@@ -9,11 +9,11 @@ use std::time::Duration;
 use serde_json::value::{RawValue, to_raw_value};
 use std::sync::Arc;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use traitwire::RpcResult;
 use traitwire::codegen::{Unwritten, Verbatim};
+use traitwire::{Code, RpcResult};
 
 use super::rows::{Query, QueryTurn};
-use crate::rsm::large::{LargeAnswers, encode_answer};
+use crate::rsm::large::{LARGE_BYTES, LargeAnswers, encode_answer};
 use crate::rsm::state::AppliedState;
 use crate::rsm::{ApplyContext, DynMachine, DynRsm, deadline, not_submitted, refused, stopping, undecodable};
 use crate::rules;
@@ -143,7 +143,13 @@ impl DynRsm {
             }
         };
         // The size decides where the next answer to this query is encoded.
-        self.large.note(query, answer.as_ref().map_or(0, String::len));
+        let bytes = match &answer {
+            Ok(json) => json.len(),
+            // The encoder has stopped at its limit, and the next attempt will take as long.
+            Err(error) if error.code() == Code::ResourceExhausted => LARGE_BYTES,
+            Err(_) => 0,
+        };
+        self.large.note(query, bytes);
         Ok(Ok(answer))
     }
 

@@ -106,7 +106,7 @@ fn the_text_and_the_errors_are_those_of_serde_json_and_each_loss_is_noticed() {
     let check = |shape: Shape| {
         let expected = serde_json::to_string(&shape).map(|json| (json, loss::find(&shape).is_some()));
         let said = |error: serde_json::Error| error.to_string();
-        prop_assert_eq!(write(&shape, String::new()).map_err(said), expected.map_err(said));
+        prop_assert_eq!(write(&shape, String::new(), usize::MAX).map_err(said), expected.map_err(said));
         Ok(())
     };
     TestRunner::new(config).run(&shape(), check).unwrap();
@@ -115,7 +115,7 @@ fn the_text_and_the_errors_are_those_of_serde_json_and_each_loss_is_noticed() {
 #[test]
 fn the_fields_after_a_long_string_do_not_double_the_buffer() {
     for text in ["x".repeat(1 << 20), format!("{}\n", "x".repeat(1 << 20))] {
-        let (json, _) = super::write(&(text, [u64::MAX; 32]), String::new()).unwrap();
+        let (json, _) = super::write(&(text, [u64::MAX; 32]), String::new(), usize::MAX).unwrap();
         assert!(json.capacity() < json.len() + json.len() / 8, "{} bytes hold {}", json.capacity(), json.len());
     }
 }

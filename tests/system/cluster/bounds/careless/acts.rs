@@ -10,7 +10,7 @@ use tokio::io::AsyncWriteExt;
 use super::services::{Service, Size};
 use super::wire::{self, Binary, Json, Message, Outcome};
 
-const JSON: [Json; 7] = [Json::Post, Json::Gzip, Json::JsonRpc, Json::Batch, Json::WebSocket, Json::Mcp, Json::Wrapped];
+const JSON: [Json; 7] = [Json::Post, Json::Gzip, Json::Rpc, Json::Batch, Json::WebSocket, Json::Mcp, Json::Wrapped];
 const BINARY: [Binary; 3] = [Binary::Grpc, Binary::GrpcWeb, Binary::Connect];
 
 /// How many messages are under way at once. The smallest node has room for the bodies of two oversized ones.
@@ -24,6 +24,8 @@ pub(super) enum Act {
     /// Ordinary and oversized messages of each shape, by each protocol.
     Shapes,
     PaddedGzip,
+    /// A query whose answer would not fit in the memory.
+    LongAnswer,
     /// Calls whose handlers keep large arguments.
     SlowCalls,
     /// Streams that keep a megabyte each.
@@ -38,9 +40,10 @@ pub(super) enum Act {
     IdleSockets,
 }
 
-pub(super) const ACTS: [Act; 8] = [
+pub(super) const ACTS: [Act; 9] = [
     Act::Shapes,
     Act::PaddedGzip,
+    Act::LongAnswer,
     Act::SlowCalls,
     Act::LargeStreams,
     Act::DeafFollowers,
@@ -51,6 +54,7 @@ pub(super) const ACTS: [Act; 8] = [
 
 pub(super) type Verdict = Result<(), String>;
 
+#[derive(Clone)]
 pub(super) struct Caller {
     pub(super) node: SocketAddr,
     pub(super) service: Service,
@@ -64,6 +68,7 @@ impl Caller {
         match act {
             Act::Shapes => self.send_each_shape().await,
             Act::PaddedGzip => self.send_padded_gzip().await,
+            Act::LongAnswer => self.ask_for_long_answer().await,
             Act::SlowCalls => self.make_slow_calls().await,
             Act::LargeStreams => self.open_large_streams().await,
             Act::DeafFollowers => self.follow_without_reading().await,
@@ -115,6 +120,11 @@ impl Caller {
             }
         }
         Ok(())
+    }
+
+    async fn ask_for_long_answer(&self) -> Verdict {
+        let Some(message) = self.service.long_answer(self.megabytes) else { return Ok(()) };
+        require_refusal(&[message.call(self.node, Json::Post).await], "the answer of")
     }
 
     async fn make_slow_calls(&self) -> Verdict {

@@ -6,20 +6,22 @@ mod wire;
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use serde_json::json;
 
 use self::acts::{ACTS, Act, Caller, Verdict};
-use self::services::Service;
-use self::wire::{Json, Outcome};
-use crate::common::burst::BURST_PATIENCE;
+use self::services::{LARGE_BYTES, Service};
+use self::wire::{Json, Message, Outcome};
+use crate::common::burst::{BURST_PATIENCE, assert_all_run};
 use crate::common::machines::{Machines, Program};
 use crate::common::wait::within;
 use crate::common::{random, seed};
 
 const GOOD_CALL_PAUSE: Duration = Duration::from_millis(100);
 
-/// Plays acts in a random order against one node with `mebibytes` of memory.
-async fn play(service: Service, mebibytes: u64, options: &[&str], acts: &[Act]) -> Verdict {
+/// Starts one node with `mebibytes` of memory.
+async fn start(service: Service, mebibytes: u64, options: &[&str]) -> (Machines, Caller) {
     // The usual soft limit is 1,024 open files.
     let maximum = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
@@ -29,7 +31,13 @@ async fn play(service: Service, mebibytes: u64, options: &[&str], acts: &[Act]) 
     let node = machines.url(1).trim_start_matches("http://").parse().unwrap();
     // A tenth more than the node has.
     let megabytes = usize::try_from((mebibytes << 20) / 900_000).unwrap();
-    let mut caller = Caller { node, service, megabytes, random: random() };
+    (machines, Caller { node, service, megabytes, random: random() })
+}
+
+/// Plays acts in a random order.
+async fn play(service: Service, mebibytes: u64, options: &[&str], acts: &[Act]) -> Verdict {
+    let (_machines, mut caller) = start(service, mebibytes, options).await;
+    let node = caller.node;
     let mut acts = acts.to_vec();
     caller.random.shuffle(&mut acts);
 
@@ -76,6 +84,33 @@ async fn nodes_with_more_memory_or_threads_outlive_a_careless_caller() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: gigabytes of messages"]
+async fn a_full_store_outlives_all_acts_at_once() {
+    for mebibytes in [256, 512] {
+        let (mut machines, caller) = start(Service::Store, mebibytes, &[]).await;
+        let node = caller.node;
+        let change = Service::Store.large_change();
+        assert_eq!(change.call(node, Json::Post).await, Outcome::Done);
+        for number in 0.. {
+            let put = json!({ "key": number.to_string(), "value": "v".repeat(LARGE_BYTES), "version": 0 });
+            if Message::command("put", put.to_string()).call(node, Json::Post).await != Outcome::Done {
+                break;
+            }
+        }
+        let writers = join_all((0..50).map(async |_| {
+            for _ in 0..10 {
+                change.call(node, Json::Gzip).await;
+            }
+        }));
+        // The acts take each other's room, so their own expectations do not hold.
+        let acts = join_all(ACTS.map(async |act| caller.clone().play(act).await));
+        within(3 * BURST_PATIENCE, "all acts", async { tokio::join!(acts, writers) }).await;
+        assert_all_run(&mut machines);
+        assert_eq!(Service::Store.good_call().call(node, Json::Post).await, Outcome::Done);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: nodes run out of memory"]
 async fn a_node_that_forgets_a_budget_is_found() {
     for (budget, act) in [
@@ -85,6 +120,7 @@ async fn a_node_that_forgets_a_budget_is_found() {
         ("decoded", Act::SlowCalls),
         ("streams", Act::LargeStreams),
         ("replies", Act::DeafFollowers),
+        ("replies", Act::LongAnswer),
     ] {
         let verdict = play(Service::Shapes, 256, &["--forget", budget], &[act]).await;
         println!("without the budget of {budget}: {verdict:?}");

@@ -133,6 +133,12 @@ impl Service {
         }
     }
 
+    /// A query whose answer takes a sixth of `megabytes` as a value, and all of them as JSON.
+    pub(super) fn long_answer(self, megabytes: usize) -> Option<Message> {
+        let arguments = json!({ "count": megabytes * 1_000 / 6 });
+        (self == Self::Shapes).then(|| Message::query("shapes.texts", arguments.to_string()))
+    }
+
     /// A call that keeps about five megabytes of decoded arguments for a few seconds.
     pub(super) fn slow_call(self) -> Option<Message> {
         let arguments = json!({ "rows": vec![json!({}); 3_500], "seconds": 5 });

@@ -21,7 +21,7 @@ const READ_BYTES: usize = 2 << 10;
 pub(super) enum Json {
     Post,
     Gzip,
-    JsonRpc,
+    Rpc,
     Batch,
     WebSocket,
     Mcp,
@@ -91,7 +91,7 @@ impl Message {
         match protocol {
             Json::Post => post(node, method, "", arguments.as_bytes()).await,
             Json::Gzip => post(node, method, "content-encoding: gzip\r\n", &gzip(arguments.as_bytes())).await,
-            Json::JsonRpc => post(node, "", "", self.request().as_bytes()).await,
+            Json::Rpc => post(node, "", "", self.request().as_bytes()).await,
             Json::Batch => post(node, "", "", format!("[{}]", self.request()).as_bytes()).await,
             Json::WebSocket => {
                 let request = self.request();
