@@ -30,6 +30,8 @@ pub use crate::json::decode::{
 pub use crate::json::text;
 pub use crate::json::verbatim::Verbatim;
 pub use crate::layer::wrapped::WrappedLayers;
+#[cfg(feature = "client")]
+pub use crate::transport::receive::lower_default_reply_bytes;
 pub use bounds::{
     BoxFuture, Described, DescribedParameter, DescribedState, FromFailedCall, Method, answer, answer_typed, ask,
     ask_typed, error_descriptor, error_response, method_descriptor, state_schema, unanswered,

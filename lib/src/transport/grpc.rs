@@ -159,7 +159,13 @@ impl Transport for GrpcTransport {
         let response = target.connector.send(self.head(uri, &call), body).await?;
         // A caller that wants the headers and trailers of the response has left a place for them in the call.
         let metadata = ReplyMetadata::wanted_by(&call).cloned();
-        let opening = Replies::open(response, Arc::clone(method), self.max_reply_bytes, metadata, cancel);
+        let opening = Replies::open(
+            response,
+            Arc::clone(method),
+            super::receive::reply_bytes_max(self.max_reply_bytes),
+            metadata,
+            cancel,
+        );
         // `call.stream` is there only if the caller expects a stream of replies.
         let Some(slot) = &call.stream else { return opening.await?.only().await };
         let items = if waits_for_headers(method) {

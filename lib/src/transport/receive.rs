@@ -1,10 +1,30 @@
 //! Receives the body of a response within the client's limit, and explains why a connection has failed.
 
+use std::cell::Cell;
+
 use bytes::{Bytes, BytesMut};
 use reqwest::Response;
 
+use super::CoalesceLimits;
 use crate::error::{Code, RpcError, RpcResult};
 use crate::log::with_causes;
+
+thread_local! {
+    /// What takes the place of the default limit of replies on this thread, if it is lower.
+    static DEFAULT_BYTES_MAX: Cell<usize> = const { Cell::new(usize::MAX) };
+}
+
+/// Lowers the default limit of the replies that this thread reads. A node does that for the threads of its worker, whose
+/// many attempts must fit into its memory together.
+pub fn lower_default_reply_bytes(bytes: usize) {
+    DEFAULT_BYTES_MAX.set(bytes);
+}
+
+/// The limit of a reply that this thread reads, for a client with the limit `configured`.
+pub(super) fn reply_bytes_max(configured: usize) -> usize {
+    let is_default = configured == CoalesceLimits::default().max_reply_bytes;
+    if is_default { configured.min(DEFAULT_BYTES_MAX.get()) } else { configured }
+}
 
 /// Reads the body of a response, which may have at most `max_bytes`.
 pub(super) async fn read_body(mut response: Response, max_bytes: usize) -> RpcResult<Bytes> {
@@ -29,6 +49,7 @@ pub(super) async fn next_chunk(response: &mut Response) -> RpcResult<Option<Byte
 
 /// Refuses a reply that is larger than the client accepts.
 pub(super) fn check_reply_bytes(bytes: usize, max_bytes: usize) -> RpcResult<()> {
+    let max_bytes = reply_bytes_max(max_bytes);
     if bytes <= max_bytes {
         return Ok(());
     }
@@ -74,4 +95,19 @@ pub(crate) fn with_advice(mut text: String) -> String {
         text.push_str(advice);
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_thread_lowers_only_the_default_limit() {
+        let default = CoalesceLimits::default().max_reply_bytes;
+        assert!(check_reply_bytes(101, default).is_ok());
+        lower_default_reply_bytes(100);
+        assert!(check_reply_bytes(100, default).is_ok());
+        assert!(check_reply_bytes(101, default).unwrap_err().message().contains("100"));
+        assert!(check_reply_bytes(101, 200).is_ok());
+    }
 }

@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::task::JoinSet;
+use traitwire::codegen::lower_default_reply_bytes;
 use traitwire::sync::Mutex;
 
 use crate::rsm::memory::memory_limit;
@@ -28,6 +29,16 @@ const THREADS_MAX: u64 = 64;
 fn thread_count(memory: Option<u64>) -> usize {
     let count = memory.map_or(THREADS_MAX, |bytes| bytes / MEMORY_PER_THREAD);
     count.clamp(THREADS_MIN, THREADS_MAX) as usize
+}
+
+/// The 16 attempts of a method read their replies at the same time, and each reply is copied while it is decoded.
+const MEMORY_PER_REPLY_BYTE: u64 = 256;
+const REPLY_BYTES_MIN: u64 = 1 << 20;
+
+/// How large a reply an attempt may read on a node with this much memory.
+fn reply_bytes_max(memory: Option<u64>) -> usize {
+    let bytes = memory.map_or(u64::MAX, |bytes| bytes / MEMORY_PER_REPLY_BYTE);
+    usize::try_from(bytes.max(REPLY_BYTES_MIN)).unwrap_or(usize::MAX)
 }
 
 /// The threads of one worker. The first attempt starts them, so a node that has never led has none.
@@ -57,9 +68,12 @@ impl WorkerThreads {
         if let Some(started) = &*started {
             return Ok(started.runtime.clone());
         }
+        let memory = memory_limit();
+        let reply_bytes = reply_bytes_max(memory);
         let runtime = Builder::new_current_thread()
             .enable_all()
-            .max_blocking_threads(thread_count(memory_limit()))
+            .max_blocking_threads(thread_count(memory))
+            .on_thread_start(move || lower_default_reply_bytes(reply_bytes))
             .thread_name("worker")
             .thread_stack_size(STACK_BYTES)
             .build()?;
@@ -68,6 +82,7 @@ impl WorkerThreads {
         let (running, ended) = oneshot::channel();
         std::thread::Builder::new().name("worker-io".to_owned()).spawn(move || {
             let abandoned = abandoned;
+            lower_default_reply_bytes(reply_bytes);
             if let Some(runtime) = &abandoned.0 {
                 // Nothing is ever sent on this channel: it closes when the worker is dropped.
                 let _ = runtime.block_on(ended);
@@ -147,6 +162,13 @@ pub(super) fn is_clock_paused() -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_size_of_replies_follows_the_memory() {
+        for (memory, expected) in [(Some(96 << 20), 1 << 20), (Some(512 << 20), 2 << 20), (None, usize::MAX >> 8)] {
+            assert_eq!(reply_bytes_max(memory), expected, "{memory:?}");
+        }
+    }
 
     #[test]
     fn the_number_of_threads_follows_the_memory() {
