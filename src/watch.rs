@@ -37,6 +37,10 @@ const PROGRESS_TIME_MIN: Duration = Duration::from_millis(250);
 /// A report of current keys ends with the key that brings it to this size.
 const INITIAL_BYTES: usize = 64 << 10;
 
+/// A report has all changes of a revision, and is encoded without a pause. With more keys and values than this, that
+/// would delay the heartbeats of a node.
+const REPORT_BYTES_MAX: usize = 16 << 20;
+
 /// Reads the state of a node.
 #[traitwire::async_trait]
 pub trait ReadState: Send + Sync + 'static {
@@ -171,7 +175,8 @@ impl<S: ReadState> Watching<S> {
         };
         let revision = rules::watch_begins_after(revision, || self.node.revision());
         // A report is copied several times on its way out, so it must not be larger than what a stream may keep.
-        let watcher = self.events.watch(view, revision)?.with_page_bytes_max(StreamMemory::shared().bytes_max());
+        let report_bytes_max = REPORT_BYTES_MAX.min(StreamMemory::shared().bytes_max());
+        let watcher = self.events.watch(view, revision)?.with_page_bytes_max(report_bytes_max);
         self.follow(&watcher, &items).await
     }
 

@@ -14,6 +14,7 @@ use traitwire::{Code, RpcError, RpcResult};
 use traitwire_raft::rsm::{EventLog, events_gone};
 
 use super::change::{Event, Head};
+use super::json_bytes;
 use super::scans::{Scan, Scans};
 use super::watchers::{Inbox, Watchers};
 use crate::rules;
@@ -275,7 +276,7 @@ impl Ring {
         let watchers = self.watchers.count(&view.ranges);
         let mut changes = Vec::new();
         let mut bytes = 0;
-        // A view without previous values copies less than `bytes`.
+        // This differs from `bytes` by escapes, and by previous values that the view leaves out.
         let mut copied_bytes = 0;
         let mut page = Page { revision: first, watchers, ..Page::default() };
         for event in self.since(first) {
@@ -290,8 +291,9 @@ impl Ring {
                 }
                 bytes += event.bytes();
                 let change = event.change(view.previous);
-                copied_bytes += [&change.value, &change.previous].into_iter().flatten().map(String::len).sum::<usize>();
-                if copied_bytes > bytes_max {
+                let texts = [Some(&change.key), change.value.as_ref(), change.previous.as_ref()];
+                copied_bytes += texts.into_iter().flatten().map(|text| json_bytes(text)).sum::<u64>();
+                if copied_bytes > bytes_max as u64 {
                     return Err(too_large(event.revision, bytes_max));
                 }
                 changes.push(change);
