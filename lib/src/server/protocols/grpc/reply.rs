@@ -32,6 +32,10 @@ use crate::stream::StreamItem;
 /// The flags of the envelope in which gRPC-Web sends its trailers.
 const WEB_TRAILERS: u8 = 0x80;
 
+/// An item of a stream is compressed on the thread of its connection. A larger one would hold that up for too long, and
+/// each message says for itself whether it is compressed.
+const COMPRESSED_ITEM_BYTES_MAX: usize = 1 << 20;
+
 /// Writes what the caller of one call receives.
 #[derive(Clone)]
 pub(super) struct Replies {
@@ -120,6 +124,8 @@ impl Replies {
         let encoded = match result {
             // Transcoding a large reply here would hold up the other calls of this thread.
             Ok(json) if json.len() >= LARGE_ARGUMENTS_BYTES => {
+                // It counts while it waits for a thread, which may take long if many replies are compressed.
+                let json = state.count_reply(json).map_err(|error| error.for_method(descriptor))?;
                 let replies = self.clone();
                 let encoded = Box::pin(state.clone().compute(move || replies.message(&json))).await;
                 // The outer error is a failure of the other thread, after the handler has run.
@@ -202,13 +208,13 @@ impl Replies {
     /// A single reply as it is sent, given the JSON that its handler has returned.
     fn message(&self, json: &[u8]) -> RpcResult<Vec<u8>> {
         let mut out = Vec::with_capacity(json.len() + envelope::HEAD_BYTES);
-        self.write_message(&mut out, json)?;
+        self.write_message(&mut out, json, self.compressed_bytes)?;
         Ok(without_spare_room(out))
     }
 
     /// Appends a reply in the form of the protocol: transcoded, and if need be in an envelope, compressed and in
     /// base64. Appends nothing if it fails.
-    fn write_message(&self, out: &mut Vec<u8>, json: &[u8]) -> RpcResult<()> {
+    fn write_message(&self, out: &mut Vec<u8>, json: &[u8], compressed_bytes: Option<usize>) -> RpcResult<()> {
         let begin = out.len();
         let written = match self.wire.protocol {
             Protocol::Connect => self.transcode(out, json),
@@ -219,7 +225,7 @@ impl Replies {
             return Err(RpcError::internal(format!("the reply cannot be sent in Protobuf: {}", brief(mistake))));
         }
         // `compressed_bytes` is the size from which to compress. Only protocols with envelopes set it.
-        if self.compressed_bytes.is_some_and(|bytes| out.len() - begin >= bytes) {
+        if compressed_bytes.is_some_and(|bytes| out.len() - begin >= bytes) {
             let compressed = frame::compress(&out[begin + envelope::HEAD_BYTES..]);
             out.truncate(begin);
             envelope::write(out, envelope::COMPRESSED, |out| out.extend_from_slice(&compressed));
@@ -254,7 +260,8 @@ impl Framing for Replies {
     fn write_item(&mut self, out: &mut Vec<u8>, item: StreamItem) -> RpcResult<()> {
         // An item that only reports progress has no form in these protocols.
         let Some(json) = item.json else { return Ok(()) };
-        self.write_message(out, &json)
+        let compressed_bytes = if json.len() <= COMPRESSED_ITEM_BYTES_MAX { self.compressed_bytes } else { None };
+        self.write_message(out, &json, compressed_bytes)
     }
 
     /// These protocols have no empty item. HTTP/2 has pings.
