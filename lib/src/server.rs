@@ -8,6 +8,7 @@
 //! 4. `state` runs the layers and the handler.
 //!
 //! `pages` answers what is not a call: API descriptions, health checks and metrics. `routes` has the paths of gRPC.
+//! `pace` keeps calls and streams from starving the other tasks of their thread.
 //!
 //! # Invariants
 //!
@@ -29,6 +30,7 @@ mod connection;
 mod http;
 #[cfg(any(test, feature = "testing"))]
 mod network;
+mod pace;
 mod pages;
 mod protocols;
 mod response;

@@ -10,7 +10,6 @@ mod mount;
 pub(super) mod positional;
 mod replies;
 mod strangers;
-pub(super) mod stream_pace;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -34,7 +33,6 @@ pub(super) use self::mount::Mount;
 use self::positional::PositionalArguments;
 pub(super) use self::replies::reply_too_large;
 use self::strangers::{AddressCheck, CredentialsCheck};
-use self::stream_pace::StreamPace;
 use super::admission::access::Access;
 use super::admission::bodies::Bodies;
 use super::admission::limits::Limits;
@@ -89,7 +87,6 @@ struct Shared {
     peer_memory: Arc<Memory>,
     bodies: Bodies,
     peer_bodies: Bodies,
-    stream_pace: Arc<StreamPace>,
     /// Allows the streams that wait for room one search for a stalled connection in each [`SEARCH_INTERVAL`].
     stall_searches: LogThrottle,
     callers: Callers,
@@ -193,7 +190,6 @@ impl ServerState {
                 memory: Arc::new(memory),
                 bodies: Bodies::default(),
                 peer_bodies: Bodies::default(),
-                stream_pace: Arc::default(),
                 stall_searches: LogThrottle::new(SEARCH_INTERVAL),
                 callers: Callers::default(),
                 busy: Arc::default(),
@@ -341,10 +337,6 @@ impl ServerState {
     /// Whether a method is reserved for peers, and this caller may be one.
     pub(super) fn is_for_peers(&self, name: &str) -> bool {
         self.may_be_peer && self.shared.peer_prefixes.iter().any(|prefix| name.starts_with(prefix))
-    }
-
-    pub(super) fn stream_pace(&self) -> &Arc<StreamPace> {
-        &self.shared.stream_pace
     }
 
     /// Waits until a batch that has done much work may do more. The permit must not be held while the batch waits for

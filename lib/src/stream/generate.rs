@@ -1,7 +1,6 @@
 //! Streams from ordinary `async` code.
 
 use std::fmt;
-use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -11,6 +10,7 @@ use tokio::sync::mpsc;
 
 use super::RpcStream;
 use crate::error::{RpcError, RpcResult};
+use crate::task::after_others;
 
 /// The `size_hint` of a generated stream whose producer has made the next item, and waits to send it.
 pub(crate) const HAS_NEXT_ITEM: (usize, Option<usize>) = (1, None);
@@ -52,15 +52,8 @@ impl<T> ItemSender<T> {
     pub async fn hand_over(&self, item: T) -> RpcResult<()> {
         self.send(item).await?;
         // The stream yields the item when its producer pauses, and polls the producer again only for the next one.
-        let mut has_paused = false;
-        poll_fn(|context| {
-            if std::mem::replace(&mut has_paused, true) {
-                return Poll::Ready(Ok(()));
-            }
-            context.waker().wake_by_ref();
-            Poll::Pending
-        })
-        .await
+        after_others().await;
+        Ok(())
     }
 }
 

@@ -49,8 +49,11 @@ use crate::{ApplyStream, FatalError, RaftHandle, Status};
 /// The most entries that are applied before other tasks run. Heartbeats share the thread.
 const TURN_ENTRIES: usize = 128;
 
-/// With tables, a turn also ends after this time, because reading a row may wait for the disk.
-const TURN_TIME: Duration = Duration::from_millis(2);
+/// A turn also ends after this time, because a short command can do much work.
+const TURN_TIME: Duration = Duration::from_millis(10);
+
+/// The same with stored tables, where reading a row may wait for the disk.
+const TURN_TIME_WITH_TABLES: Duration = Duration::from_millis(2);
 
 /// How long a stopping node waits for the check that its last snapshot needs. The leader may be gone already.
 const LAST_CHECK_WAIT: Duration = Duration::from_secs(2);
@@ -383,8 +386,8 @@ impl Applier {
     /// Outcomes up to the index `answered` are dropped: a rebuild applies those entries again, and their callers have
     /// their replies.
     fn apply_entries(state: &mut AppliedState, first: Index, entries: &[PreparedEntry<'_>], answered: Index) -> Turn {
-        // Only stored tables need a time limit, because reading a row may wait for the disk.
-        let deadline = state.handles.tables.are_stored().then(|| Instant::now() + TURN_TIME);
+        let deadline =
+            Instant::now() + if state.handles.tables.are_stored() { TURN_TIME_WITH_TABLES } else { TURN_TIME };
         // This is only a hint, by which the state machine may load the data of these commands into the CPU's cache.
         state.prefetch(entries);
 
@@ -409,7 +412,7 @@ impl Applier {
             }
             turn.entry_count += 1;
             bytes += entry.command_bytes();
-            let is_long = bytes >= LARGE_BYTES || deadline.is_some_and(|end| Instant::now() >= end);
+            let is_long = bytes >= LARGE_BYTES || Instant::now() >= deadline;
             if is_long || is_decision(entry) || state.handles.tables.fills_memory() {
                 break;
             }

@@ -212,6 +212,7 @@ impl Batch {
         context.shares_headers |= calls > 1;
         Self {
             state: state.clone(),
+            turns: Turns::new(state, &context),
             context,
             queue: VecDeque::new(),
             running: FuturesUnordered::new(),
@@ -221,7 +222,6 @@ impl Batch {
             proven: 0,
             max_unread: UNREAD_BYTES_MAX,
             replies: ReplyWriter::for_batch(state),
-            turns: Turns::new(state),
         }
     }
 

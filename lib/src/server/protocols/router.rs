@@ -3,6 +3,8 @@
 //! The futures of all but a single call are boxed, because each request would otherwise copy room for them.
 
 use std::borrow::Cow;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 
 use axum::body::{Body, HttpBody as _};
@@ -32,15 +34,31 @@ use crate::log::Excerpt;
 use crate::server::admission::access;
 use crate::server::admission::content;
 use crate::server::admission::source::RequestSource;
+use crate::server::pace;
 use crate::server::response::{Rejection, add_headers, add_headers_and_trailers, error_json, json};
 use crate::server::state::ServerState;
 use crate::stream::StreamSlot;
 
-/// Answers a request.
+/// Answers a request. All of that work is paced, from expanding the body to compressing the reply.
 pub(in crate::server) async fn respond(
     state: &ServerState,
     source: RequestSource<'_>,
     request: Request<Body>,
+) -> Response<Body> {
+    let is_peer = find_header(request.headers(), &PEER).is_some();
+    let mut answering = pin!(answer(state, source, request, is_peer));
+    // The pauses are there for the calls of peers.
+    if is_peer {
+        return answering.await;
+    }
+    poll_fn(|context| pace::poll(context, |context| answering.as_mut().poll(context))).await
+}
+
+async fn answer(
+    state: &ServerState,
+    source: RequestSource<'_>,
+    request: Request<Body>,
+    is_peer: bool,
 ) -> Response<Body> {
     state.on_request();
     let (head, body) = request.into_parts();
@@ -57,7 +75,6 @@ pub(in crate::server) async fn respond(
     let mut response = match access {
         Ok(cors) => {
             let accepts_gzip = content::lists_gzip(&head.headers, &header::ACCEPT_ENCODING);
-            let is_peer = find_header(&head.headers, &PEER).is_some();
             // A preflight request has no credentials to check.
             let mut response = if let Some(response) = access::preflight(&head) {
                 response

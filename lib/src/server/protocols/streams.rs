@@ -23,6 +23,7 @@ use super::body::Layout;
 use crate::call::Call;
 use crate::error::{Code, RpcError, RpcResult};
 use crate::server::admission::content::{list_items, media_type};
+use crate::server::pace;
 use crate::server::response::{ACCEL_BUFFERING, Rejection};
 use crate::server::state::{ServerCall, ServerState, StreamPermit, shutting_down};
 use crate::stream::{Items, StreamItem, StreamSlot};
@@ -265,17 +266,16 @@ impl hyper::body::Body for StreamBody {
             self.pause = None;
         }
         let this = &mut *self;
-        let began = ready!(this.state.stream_pace().poll_turn(context));
+        ready!(pace::poll_turn(context));
         let room = this.room.poll(&this.state, context);
         let mut out = Vec::with_capacity(if self.was_full { FULL_CHUNK_BYTES } else { 0 });
-        self.poll_write(context, room, &mut out);
+        pace::count(|| self.poll_write(context, room, &mut out));
         self.was_full = out.len() >= CHUNK_BYTES;
-        self.state.stream_pace().end_turn(began);
         if out.is_empty() {
             // A stream that has just ended may still have trailers to send.
             return if self.open.is_none() { self.poll_frame(context) } else { Poll::Pending };
         }
-        self.written = began;
+        self.written = Instant::now();
         self.turn_bytes += out.len();
         if self.turn_bytes >= TURN_BYTES {
             // On a task of its own: hyper may poll a body again at once, which would end the pause.

@@ -48,6 +48,7 @@ use super::batch::requests::{BatchItem, RequestContext, RunningCall, StreamRepli
 use super::batch::turns::renew_budget;
 use crate::error::RpcError;
 use crate::jsonrpc::{self, ErrorObject, Request, RequestId, is_array};
+use crate::server::pace;
 use crate::server::sockets::table::Connection;
 use crate::server::state::ServerState;
 use crate::websocket::{CANCEL, CLOSING};
@@ -327,6 +328,9 @@ impl Session {
         self.state.on_request();
         self.context.arrived = Instant::now();
         self.set_quiet(false);
+        if !self.context.is_peer {
+            pace::turn().await;
+        }
         // These are the same bytes as `text`, in a form that the calls can keep parts of.
         let body = Bytes::from(message.clone().into_payload());
         // A message without room is still parsed, so that each of its calls gets the error under its own id.

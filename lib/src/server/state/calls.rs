@@ -25,6 +25,7 @@ use crate::handler::RunningHandler;
 use crate::log::Excerpt;
 use crate::memory::UNCOUNTED_BYTES;
 use crate::server::admission::limits::Limits;
+use crate::server::pace;
 use crate::server::pages::metrics::MeasuredCall;
 
 /// Of this many calls that may run at the same time, one is reserved for urgent methods.
@@ -45,6 +46,34 @@ pub(in crate::server) struct ServerCall {
     measured: Option<MeasuredCall>,
     /// Where to note a success, if it would be the first of its connection.
     first_success: Option<Arc<AtomicBool>>,
+    pacing: Pacing,
+}
+
+/// Whether a call pauses while its thread has worked for too long.
+#[derive(Clone, Copy)]
+enum Pacing {
+    /// It is a call of a peer, which the pause is for, or the request around it is paced.
+    Never,
+    /// Not when it begins, or a later call of its batch could begin first. The batch has waited instead.
+    OnceBegun,
+    Always,
+}
+
+impl ServerCall {
+    /// The same call, paced by itself because it shares its request with others. It begins when it is first polled, so
+    /// wait for the turn of the thread before that.
+    pub(in crate::server) fn paced(self) -> Self {
+        Self { pacing: Pacing::OnceBegun, ..self }
+    }
+
+    fn poll_handler(&mut self, context: &mut Context<'_>) -> Poll<RpcResult<Bytes>> {
+        match self.pacing {
+            Pacing::Never => return self.handler.poll_unpin(context),
+            Pacing::OnceBegun => self.pacing = Pacing::Always,
+            Pacing::Always => ready!(pace::poll_turn(context)),
+        }
+        pace::count(|| self.handler.poll_unpin(context))
+    }
 }
 
 /// Room for a call, among all and among those of its caller.
@@ -58,7 +87,7 @@ struct CallPermits {
 /// A call that does not count in the metrics.
 impl From<RunningHandler> for ServerCall {
     fn from(handler: RunningHandler) -> Self {
-        Self { handler, measured: None, first_success: None }
+        Self { handler, measured: None, first_success: None, pacing: Pacing::Never }
     }
 }
 
@@ -66,7 +95,7 @@ impl Future for ServerCall {
     type Output = RpcResult<Bytes>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<RpcResult<Bytes>> {
-        let result = ready!(self.handler.poll_unpin(context));
+        let result = ready!(self.poll_handler(context));
         if let Some(measured) = self.measured.take() {
             measured.end(&result);
         }
@@ -85,7 +114,7 @@ impl ServerState {
     pub(in crate::server) fn call(&self, call: Call) -> ServerCall {
         let measured = self.shared.metrics.as_ref().map(|metrics| metrics.begin(call.descriptor));
         let first_success = self.has_succeeded.as_ref().filter(|flag| !flag.load(Ordering::Relaxed)).cloned();
-        ServerCall { handler: self.admit(call), measured, first_success }
+        ServerCall { handler: self.admit(call), measured, first_success, pacing: Pacing::Never }
     }
 
     /// Whether all layers show the caller of `call` its tool.

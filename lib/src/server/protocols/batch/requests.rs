@@ -270,6 +270,7 @@ pub(in crate::server) fn start(
     call.stream = stream.clone();
     // `call_with_positional` first turns the array into named arguments. A stream of items has none to turn.
     let call = if is_positional && !call.sends_stream() { state.call_with_positional(call) } else { state.call(call) };
+    let call = if context.is_peer { call } else { call.paced() };
     // After a call has kept its thread busy for long, the next few may claim tasks of their own.
     let call = match &context.busy {
         // Calls with large replies stay on the shared task: many at once would take more memory than a batch may.

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::requests::RequestContext;
+use crate::server::pace;
 use crate::server::state::ServerState;
 use crate::task::after_others;
 
@@ -31,11 +33,20 @@ pub(in crate::server) struct Turns {
     permit: Option<OwnedSemaphorePermit>,
     /// How many requests the server had received at the end of the last turn.
     requests: u64,
+    /// Whether it pauses with the other work of its thread. A batch of a peer does not.
+    is_paced: bool,
 }
 
 impl Turns {
-    pub(in crate::server) fn new(state: &ServerState) -> Self {
-        Self { state: state.clone(), turn_work: 0, earlier_work: 0, permit: None, requests: state.requests() }
+    pub(in crate::server) fn new(state: &ServerState, context: &RequestContext) -> Self {
+        Self {
+            state: state.clone(),
+            turn_work: 0,
+            earlier_work: 0,
+            permit: None,
+            requests: state.requests(),
+            is_paced: !context.is_peer,
+        }
     }
 
     /// Counts a call or a reply of this many bytes.
@@ -59,6 +70,10 @@ impl Turns {
     /// its last turn ended. And it needs a permit for each turn: the server has only a limited number, so that long
     /// batches together never occupy every core.
     pub(in crate::server) async fn end_if_due(&mut self) -> bool {
+        // Bytes do not show how long a handler has taken.
+        if self.is_paced {
+            pace::turn().await;
+        }
         if !self.is_due() {
             // The turn goes on, but yields briefly if tokio's own cooperative budget is used up.
             renew_budget().await;

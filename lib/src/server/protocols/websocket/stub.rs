@@ -36,7 +36,7 @@ impl Session {
         let was_idle = self.calls.is_empty();
         // `turns` adds up the bytes of requests and replies, and yields to other tasks after each share of work. A long
         // batch holds one of the server's few permits for such work, which it must release before it waits.
-        let mut turns = Turns::new(&self.state);
+        let mut turns = Turns::new(&self.state, &self.context);
         for item in items {
             turns.add(item.bytes());
             self.start(body, item, refusal)?;

@@ -13,6 +13,7 @@ use traitwire_schema::MethodDescriptor;
 
 use crate::error::{RpcError, RpcResult};
 use crate::jsonrpc::ErrorObject;
+use crate::server::pace;
 use crate::server::protocols::streams::room::{ItemRoom, Room};
 use crate::server::state::{ServerState, StreamPermit, shutting_down};
 use crate::stream::{Items, StreamItem};
@@ -88,17 +89,15 @@ impl Subscriptions {
         if self.notifications.is_empty() {
             return Poll::Pending;
         }
-        let began = ready!(self.state.stream_pace().poll_turn(context));
+        ready!(pace::poll_turn(context));
         let room = self.room.poll(&self.state, context);
         if room == Room::Awaited {
             return Poll::Pending;
         }
-        let text = match self.notifications.poll_next_unpin(context) {
+        pace::count(|| match self.notifications.poll_next_unpin(context) {
             Poll::Ready(Some(notification)) => Poll::Ready(self.write(notification, room)),
             Poll::Ready(None) | Poll::Pending => Poll::Pending,
-        };
-        self.state.stream_pace().end_turn(began);
-        text
+        })
     }
 
     /// The text of a notification. If there is no room for that, the subscription ends, and the text says so instead.
