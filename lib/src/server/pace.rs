@@ -16,8 +16,12 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// A heartbeat passes about three tasks, each after one turn, and must arrive well within 200 ms.
+/// A heartbeat waits for a turn at each of two nodes, as does its answer, and an election begins after 200 ms.
 const TURN: Duration = Duration::from_millis(15);
+
+/// How often the other tasks run in a pause. A heartbeat passes several tasks, and one call can overrun the turn by
+/// far, so no call may come between them.
+const ROUNDS: usize = 5;
 
 /// Shorter work is not added up. Even all connections of a node together take little time at this rate.
 const COUNTED_MIN: Duration = Duration::from_micros(20);
@@ -31,8 +35,8 @@ thread_local! {
 
 struct Turn {
     worked: Duration,
-    /// A task that ends once the runtime has looked for other work, and when it was spawned. That is after half of the
-    /// turn, so a thread with few ready tasks never has to pause.
+    /// A task that ends once the others have run, and when it was spawned. That is after half of the turn, so a thread
+    /// with few ready tasks never has to pause.
     round: Option<(JoinHandle<()>, Instant)>,
 }
 
@@ -55,10 +59,17 @@ impl Turn {
         }
         match Handle::try_current() {
             Ok(runtime) if runtime.runtime_flavor() == RuntimeFlavor::CurrentThread => {
-                self.round = Some((runtime.spawn(tokio::task::yield_now()), Instant::now()));
+                self.round = Some((runtime.spawn(let_others_run()), Instant::now()));
             }
             Ok(_) | Err(_) => *self = Self::NEW,
         }
+    }
+}
+
+async fn let_others_run() {
+    for _ in 0..ROUNDS {
+        // A task that has yielded runs again only after the runtime has looked at its sockets and timers.
+        tokio::task::yield_now().await;
     }
 }
 
@@ -120,7 +131,10 @@ mod tests {
                 work_for(Duration::from_millis(1));
             }
             assert!(is_paused());
-            let other_task = tokio::spawn(async {});
+            let other_task = tokio::spawn(async {
+                tokio::task::yield_now().await;
+                tokio::task::yield_now().await;
+            });
             turn().await;
             assert!(other_task.is_finished());
         }
