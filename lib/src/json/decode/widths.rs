@@ -44,16 +44,23 @@ impl Widths {
     fn of_schema(root: &Value, definitions: &Map<String, Value>) -> Self {
         let mut layouts = Layouts { definitions, known: HashMap::new() };
         let mut widths = Self { any: WORD_BYTES, scalar: 0 };
-        let mut unvisited: Vec<&Value> = definitions.values().chain([root]).collect();
-        while let Some(schema) = unvisited.pop() {
-            widths.any = widths.any.max(layouts.of(schema).bytes);
+        let named = definitions.iter().map(|(name, schema)| (Some(name), schema));
+        let mut unvisited: Vec<_> = named.chain([(None, root)]).collect();
+        while let Some((name, schema)) = unvisited.pop() {
+            // Without its name, a type that contains itself would count twice.
+            let layout = match name {
+                Some(name) => layouts.of_named(name),
+                None => layouts.of(schema),
+            };
+            widths.any = widths.any.max(layout.bytes);
             for element in elements(schema) {
                 let layout = layouts.of(element);
                 if layout.accepts_scalar {
                     widths.scalar = widths.scalar.max(layout.bytes);
                 }
             }
-            unvisited.extend(elements(schema).chain(parts(schema)).chain(variants(schema)));
+            let inner = elements(schema).chain(parts(schema)).chain(variants(schema));
+            unvisited.extend(inner.map(|schema| (None, schema)));
         }
         widths
     }
