@@ -25,6 +25,9 @@ const PERMIT_WAIT_MAX: Duration = Duration::from_millis(500);
 /// After that wait, the thread of the node writes one such answer in this time. If it wrote all of them at once, an
 /// overload would delay its heartbeats.
 const INLINE_INTERVAL: Duration = Duration::from_millis(50);
+/// An answer in the making counts toward no budget, and takes about three times its size. So a node that is short of
+/// memory makes no second one beside that of the other thread, unless it is at most this large.
+pub(super) const INLINE_BYTES_WHILE_SHORT: usize = 4 << 20;
 /// How many queries with large answers are remembered. A query replaces another whose hash selects the same slot.
 const SLOTS: usize = 256;
 /// The lowest six bits of a slot hold the size of the answer as an exponent: 22 for 3 MB, which is below 2^22 bytes.
@@ -121,6 +124,11 @@ impl LargeAnswers {
     }
 }
 
+/// Whether the thread of the node may take an answer that has got no permit.
+pub(super) fn may_encode_inline(expected_bytes: usize, is_short_of_memory: impl FnOnce() -> bool) -> bool {
+    expected_bytes <= INLINE_BYTES_WHILE_SHORT || !is_short_of_memory()
+}
+
 /// Calls `write`, which encodes an answer as JSON into the empty `buffer`, and returns that text. A panic during
 /// encoding becomes an error for the caller, because retrying would not help.
 pub(super) fn encode_answer(write: &mut Unwritten, buffer: String) -> RpcResult<String> {
@@ -144,6 +152,13 @@ mod tests {
         let mut times = <[_; 3]>::from(tokio::join!(waited(), waited(), waited()));
         times.sort();
         assert_eq!(times, [0, 1, 2].map(|before| PERMIT_WAIT_MAX + before * INLINE_INTERVAL));
+    }
+
+    #[test]
+    fn a_node_that_is_short_of_memory_takes_only_smaller_answers_on_its_own_thread() {
+        for (mib, is_short, expected) in [(4, true, true), (8, true, false), (64, false, true)] {
+            assert_eq!(may_encode_inline(mib << 20, || is_short), expected, "{mib} MiB, {is_short}");
+        }
     }
 
     #[test]

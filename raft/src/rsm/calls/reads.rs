@@ -13,7 +13,8 @@ use traitwire::codegen::{Unwritten, Verbatim};
 use traitwire::{Code, RpcResult};
 
 use super::rows::{Query, QueryTurn};
-use crate::rsm::large::{LARGE_BYTES, LargeAnswers, encode_answer};
+use crate::rsm::large::{INLINE_BYTES_WHILE_SHORT, LARGE_BYTES, LargeAnswers, encode_answer, may_encode_inline};
+use crate::rsm::memory::is_short_of_memory;
 use crate::rsm::state::AppliedState;
 use crate::rsm::{ApplyContext, DynMachine, DynRsm, deadline, not_submitted, refused, stopping, undecodable};
 use crate::rules;
@@ -109,10 +110,14 @@ impl DynRsm {
         // A size is expected only if the last answer was large. The permit comes before the read, so that only a few
         // large values are in memory at a time. If the wait for it is given up, this thread encodes the answer.
         let mut large = None;
-        if let Some(expected_bytes) = self.large.expected_bytes(query)
-            && let Some(permit) = self.large.permit().await
-        {
-            large = Some((permit, expected_bytes));
+        if let Some(expected_bytes) = self.large.expected_bytes(query) {
+            large = self.large.permit().await.map(|permit| (permit, expected_bytes));
+            if large.is_none() && !may_encode_inline(expected_bytes, is_short_of_memory) {
+                return Err(ReplyErr::Exhausted(format!(
+                    "this node is short of memory, so it encodes answers of more than {INLINE_BYTES_WHILE_SHORT} bytes \
+                     one after the other: try again later"
+                )));
+            }
         }
         let mut own_turn = None;
         if turn_of_batch.is_none() && self.read_ahead().is_needed() {
