@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn the_size_of_replies_follows_the_memory() {
-        for (memory, expected) in [(Some(96 << 20), 1 << 20), (Some(512 << 20), 2 << 20), (None, usize::MAX >> 8)] {
+        for (memory, expected) in [(Some(96 << 20), 1 << 20), (Some(512 << 20), 2 << 20), (None, usize::MAX)] {
             assert_eq!(reply_bytes_max(memory), expected, "{memory:?}");
         }
     }
