@@ -7,7 +7,7 @@
 //!
 //! A runtime with several threads needs none of this, since its tasks can move.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -16,12 +16,16 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// A heartbeat waits for a turn at each of two nodes, as does its answer, and an election begins after 200 ms.
-const TURN: Duration = Duration::from_millis(15);
+/// A heartbeat waits for a turn at each of two nodes, and an election begins after 200 ms.
+const TURN: Duration = Duration::from_millis(40);
 
-/// How often the other tasks run in a pause. A heartbeat passes several tasks, and one call can overrun the turn by
-/// far, so no call may come between them.
-const ROUNDS: usize = 5;
+/// After this much of a turn, the other tasks get their rounds beside the work. A thread with few ready tasks is
+/// through with them before the turn is over, and never has to pause.
+const ROUNDS_BEGIN: Duration = Duration::from_millis(20);
+
+/// How often the other tasks run. A heartbeat passes several tasks, and one call can overrun the turn by far, so no
+/// call may come between them in a pause.
+const ROUNDS: usize = 4;
 
 /// Shorter work is not added up. Even all connections of a node together take little time at this rate.
 const COUNTED_MIN: Duration = Duration::from_micros(20);
@@ -30,40 +34,38 @@ const COUNTED_MIN: Duration = Duration::from_micros(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 thread_local! {
-    static CURRENT: RefCell<Turn> = const { RefCell::new(Turn::NEW) };
+    static WORKED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    /// A task that ends once the others have had their rounds, and when it was spawned.
+    static OTHERS: RefCell<Option<(JoinHandle<()>, Instant)>> = const { RefCell::new(None) };
 }
 
-struct Turn {
-    worked: Duration,
-    /// A task that ends once the others have run, and when it was spawned. That is after half of the turn, so a thread
-    /// with few ready tasks never has to pause.
-    round: Option<(JoinHandle<()>, Instant)>,
+/// Whether work on this thread must pause.
+#[inline]
+fn is_paused() -> bool {
+    WORKED.get() >= ROUNDS_BEGIN && !begin_turn_if_due() && WORKED.get() >= TURN
 }
 
-impl Turn {
-    const NEW: Self = Self { worked: Duration::ZERO, round: None };
-
-    /// Whether the turn is used up. A new one begins as soon as the other tasks have run.
-    fn is_over(&mut self) -> bool {
-        let Some((round, since)) = &self.round else { return false };
-        if round.is_finished() || (self.worked >= TURN && since.elapsed() >= PAUSE_MAX) {
-            *self = Self::NEW;
-        }
-        self.worked >= TURN
-    }
-
-    fn add(&mut self, work: Duration) {
-        self.worked += work;
-        if self.worked < TURN / 2 || self.round.is_some() {
-            return;
-        }
-        match Handle::try_current() {
-            Ok(runtime) if runtime.runtime_flavor() == RuntimeFlavor::CurrentThread => {
-                self.round = Some((runtime.spawn(let_others_run()), Instant::now()));
+/// Begins a new turn if the other tasks have had their rounds, and returns whether it has. Else it sees to it that they
+/// get them.
+#[cold]
+fn begin_turn_if_due() -> bool {
+    OTHERS.with_borrow_mut(|others| {
+        let is_due = match (&*others, Handle::try_current()) {
+            (Some((rounds, since)), _) => {
+                rounds.is_finished() || (WORKED.get() >= TURN && since.elapsed() >= PAUSE_MAX)
             }
-            Ok(_) | Err(_) => *self = Self::NEW,
+            (None, Ok(runtime)) if runtime.runtime_flavor() == RuntimeFlavor::CurrentThread => {
+                *others = Some((runtime.spawn(let_others_run()), Instant::now()));
+                false
+            }
+            (None, Ok(_) | Err(_)) => true,
+        };
+        if is_due {
+            *others = None;
+            WORKED.set(Duration::ZERO);
         }
-    }
+        is_due
+    })
 }
 
 async fn let_others_run() {
@@ -73,12 +75,8 @@ async fn let_others_run() {
     }
 }
 
-/// Whether work on this thread must pause.
-fn is_paused() -> bool {
-    CURRENT.with_borrow_mut(Turn::is_over)
-}
-
 /// Waits until work on this thread may go on.
+#[inline]
 pub(super) fn poll_turn(context: &Context<'_>) -> Poll<()> {
     if !is_paused() {
         return Poll::Ready(());
@@ -93,17 +91,21 @@ pub(super) fn turn() -> impl Future<Output = ()> {
     poll_fn(|context| poll_turn(context))
 }
 
-/// Runs `work`, and counts its time toward the turn of this thread. Parts of it that were counted do not count again.
+/// Runs `work`, and counts its time toward the turn of this thread. Parts of it that count by themselves thus count
+/// twice, which only shortens the turn.
 #[inline]
 pub(super) fn count<T>(work: impl FnOnce() -> T) -> T {
-    let worked_before = CURRENT.with_borrow(|turn| turn.worked);
     let began = Instant::now();
     let result = work();
-    let worked = began.elapsed();
-    if worked >= COUNTED_MIN {
-        CURRENT.with_borrow_mut(|turn| turn.add((worked_before + worked).saturating_sub(turn.worked)));
-    }
+    add(Instant::now() - began);
     result
+}
+
+#[inline]
+fn add(work: Duration) {
+    if work >= COUNTED_MIN {
+        WORKED.set(WORKED.get() + work);
+    }
 }
 
 /// Runs `poll` as counted work, unless this thread must pause.
@@ -115,20 +117,14 @@ pub(super) fn poll<T>(context: &mut Context<'_>, poll: impl FnOnce(&mut Context<
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt;
-
     use super::*;
-
-    fn work_for(time: Duration) {
-        CURRENT.with_borrow_mut(|turn| turn.add(time));
-    }
 
     #[tokio::test(start_paused = true)]
     async fn work_pauses_after_a_turn_until_other_tasks_have_run() {
         for _ in 0..2 {
-            for _ in 0..15 {
+            for _ in 0..40 {
                 assert!(!is_paused());
-                work_for(Duration::from_millis(1));
+                add(Duration::from_millis(1));
             }
             assert!(is_paused());
             let other_task = tokio::spawn(async {
@@ -143,27 +139,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn work_that_leaves_time_for_others_never_pauses() {
         for _ in 0..100 {
-            work_for(Duration::from_millis(4));
+            add(Duration::from_millis(4));
             tokio::time::sleep(Duration::from_millis(1)).await;
             assert!(!is_paused());
         }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn work_within_counted_work_counts_once() {
-        // This moves the paused clock at once, and then yields.
-        let work = |ms| assert!(tokio::time::advance(Duration::from_millis(ms)).now_or_never().is_none());
-        count(|| {
-            work(1);
-            count(|| work(2));
-            work(3);
-        });
-        assert_eq!(CURRENT.with_borrow(|turn| turn.worked), Duration::from_millis(6));
-    }
-
     #[tokio::test(flavor = "multi_thread")]
     async fn a_runtime_with_several_threads_never_pauses() {
-        work_for(10 * TURN);
+        add(10 * TURN);
         assert!(!is_paused());
     }
 }
