@@ -15,6 +15,7 @@ mod inbox;
 mod malformed;
 #[cfg(feature = "grpc")]
 mod pending_writes;
+mod read_buffer;
 #[cfg(feature = "grpc")]
 mod responder;
 
@@ -30,7 +31,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use http::{Extensions, Request, Response};
+use http::{Extensions, HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::{Frame, SizeHint};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -39,6 +40,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
+use self::read_buffer::ReadBuffer;
 use super::admission::access::LocalAddress;
 use super::admission::limits::Limits;
 use super::admission::source::RequestSource;
@@ -140,12 +142,18 @@ async fn serve_http1<S>(
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let wants_farewell = AtomicBool::new(false);
+    let read_buffer = ReadBuffer::default();
     let respond = service_fn(|request: Request<hyper::body::Incoming>| {
+        let may_stay = read_buffer.has_room_after(&request, context.state.read_buffers());
         wants_farewell.store(farewell::is_requested(request.headers()), Ordering::Relaxed);
         let context = Arc::clone(context);
         async move {
             let active = context.connection.begin_request();
-            let response = context.respond(request.map(Body::new)).await;
+            let mut response = context.respond(request.map(Body::new)).await;
+            // A WebSocket has buffers of its own.
+            if !may_stay && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
             Ok::<_, Infallible>(response.map(|body| ResponseBody { body, _active: active }))
         }
     });

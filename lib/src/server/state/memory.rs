@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::ServerState;
 use crate::error::RpcResult;
-use crate::memory::{Memory, NoRoom, Reservation, UNCOUNTED_BYTES};
+use crate::memory::{Budget, Memory, NoRoom, Reservation, UNCOUNTED_BYTES};
 use crate::server::admission::bodies::Bodies;
 
 impl ServerState {
@@ -18,6 +18,10 @@ impl ServerState {
             Some(quota) => &quota.memory,
             None => &self.shared.memory,
         }
+    }
+
+    pub(in crate::server) fn read_buffers(&self) -> &Arc<Budget> {
+        &self.shared.read_buffers
     }
 
     /// The bodies of requests, which those of peers do not share with others.
