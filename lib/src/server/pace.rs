@@ -9,6 +9,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -108,11 +109,16 @@ fn add(work: Duration) {
     }
 }
 
-/// Runs `poll` as counted work, unless this thread must pause.
+/// Runs `future` as counted work, which pauses with its thread. The work for a peer is exempt: the pauses are for it.
 #[inline]
-pub(super) fn poll<T>(context: &mut Context<'_>, poll: impl FnOnce(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
-    ready!(poll_turn(context));
-    count(|| poll(context))
+pub(super) fn run<F: Future>(is_peer: bool, mut future: Pin<&mut F>) -> impl Future<Output = F::Output> {
+    poll_fn(move |context| {
+        if is_peer {
+            return future.as_mut().poll(context);
+        }
+        ready!(poll_turn(context));
+        count(|| future.as_mut().poll(context))
+    })
 }
 
 #[cfg(test)]

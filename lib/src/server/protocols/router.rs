@@ -3,7 +3,6 @@
 //! The futures of all but a single call are boxed, because each request would otherwise copy room for them.
 
 use std::borrow::Cow;
-use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -46,12 +45,7 @@ pub(in crate::server) async fn respond(
     request: Request<Body>,
 ) -> Response<Body> {
     let is_peer = find_header(request.headers(), &PEER).is_some();
-    let mut answering = pin!(answer(state, source, request, is_peer));
-    // The pauses are there for the calls of peers.
-    if is_peer {
-        return answering.await;
-    }
-    poll_fn(|context| pace::poll(context, |context| answering.as_mut().poll(context))).await
+    pace::run(is_peer, pin!(answer(state, source, request, is_peer))).await
 }
 
 async fn answer(

@@ -1,5 +1,6 @@
 //! From an HTTP request to a WebSocket (RFC 6455, section 4.2).
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -16,6 +17,7 @@ use crate::call::PEER;
 use crate::error::RpcError;
 use crate::server::admission::content::list_items;
 use crate::server::admission::source::RequestSource;
+use crate::server::pace;
 use crate::server::protocols::batch::requests::RequestContext;
 use crate::server::response::Rejection;
 use crate::server::state::ServerState;
@@ -77,7 +79,7 @@ pub(in crate::server) fn upgrade(
     let connection = source.connection.map(Arc::downgrade);
     let session: BoxFuture<'static, ()> = Box::pin(async move {
         match upgraded.await {
-            Ok(socket) => serve(state, context, socket, connection, is_stub).await,
+            Ok(socket) => pace::run(is_peer, pin!(serve(state, context, socket, connection, is_stub))).await,
             Err(error) => tracing::debug!(%error, "a connection did not become a WebSocket"),
         }
     });
