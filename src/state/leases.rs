@@ -14,7 +14,7 @@ const LEASES_MAX: usize = 100_000;
 /// The greatest number of leases of one owner, so that it leaves enough to others.
 const LEASES_PER_OWNER_MAX: usize = 1_000;
 
-/// A list copies the owner of each lease, twice on its way out. With this bound, all leases can have names of 160 bytes.
+/// A list copies the owner of each lease, twice on its way out. With this bound, each lease can have one of 160 bytes.
 const LISTED_OWNER_BYTES_MAX: u64 = 16 << 20;
 
 /// About how much memory a lease takes beside its owner, and a key of it beside its text.

@@ -5,25 +5,26 @@ use std::cell::Cell;
 use bytes::{Bytes, BytesMut};
 use reqwest::Response;
 
-use super::CoalesceLimits;
 use crate::error::{Code, RpcError, RpcResult};
 use crate::log::with_causes;
+
+/// The limit of a reply for a client that sets none.
+pub(super) const DEFAULT_REPLY_BYTES: usize = 64 << 20;
 
 thread_local! {
     /// What takes the place of the default limit of replies on this thread, if it is lower.
     static DEFAULT_BYTES_MAX: Cell<usize> = const { Cell::new(usize::MAX) };
 }
 
-/// Lowers the default limit of the replies that this thread reads. A node does that for the threads of its worker, whose
-/// many attempts must fit into its memory together.
+/// Lowers the default limit of the replies that this thread reads. A node does that for the threads of its worker,
+/// whose many attempts must fit into its memory together.
 pub fn lower_default_reply_bytes(bytes: usize) {
     DEFAULT_BYTES_MAX.set(bytes);
 }
 
 /// The limit of a reply that this thread reads, for a client with the limit `configured`.
 pub(super) fn reply_bytes_max(configured: usize) -> usize {
-    let is_default = configured == CoalesceLimits::default().max_reply_bytes;
-    if is_default { configured.min(DEFAULT_BYTES_MAX.get()) } else { configured }
+    if configured == DEFAULT_REPLY_BYTES { configured.min(DEFAULT_BYTES_MAX.get()) } else { configured }
 }
 
 /// Reads the body of a response, which may have at most `max_bytes`.
@@ -103,11 +104,10 @@ mod tests {
 
     #[test]
     fn a_thread_lowers_only_the_default_limit() {
-        let default = CoalesceLimits::default().max_reply_bytes;
-        assert!(check_reply_bytes(101, default).is_ok());
+        assert!(check_reply_bytes(101, DEFAULT_REPLY_BYTES).is_ok());
         lower_default_reply_bytes(100);
-        assert!(check_reply_bytes(100, default).is_ok());
-        assert!(check_reply_bytes(101, default).unwrap_err().message().contains("100"));
+        assert!(check_reply_bytes(100, DEFAULT_REPLY_BYTES).is_ok());
+        assert!(check_reply_bytes(101, DEFAULT_REPLY_BYTES).unwrap_err().message().contains("100"));
         assert!(check_reply_bytes(101, 200).is_ok());
     }
 }

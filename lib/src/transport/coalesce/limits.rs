@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::settings::settings;
+use crate::transport::receive::DEFAULT_REPLY_BYTES;
 
 settings! {
     /// How calls that are made at the same time share HTTP requests.
@@ -45,7 +46,7 @@ settings! {
         /// Calls that wait to be sent. Further calls fail with `resource_exhausted`. 65,536 by default.
         max_queued_calls: usize = 65_536,
         /// Bytes of one reply. 64 MiB by default.
-        max_reply_bytes: usize = 64 << 20,
+        max_reply_bytes: usize = DEFAULT_REPLY_BYTES,
     }
 }
 
