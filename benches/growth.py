@@ -10,14 +10,13 @@ import statistics
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from http.client import HTTPConnection
 from pathlib import Path
 
-from instructions import free_port, is_ready
+from instructions import free_port, wait_until_ready
 
 GROWTH_MAX = 12
 ROUNDS = 7
@@ -94,11 +93,7 @@ def started(binary: Path) -> Iterator[Node]:
         options = ["--id=1", f"--peers=1=http://127.0.0.1:{port}", f"--listen=127.0.0.1:{port}", f"--data={directory}"]
         with subprocess.Popen([binary, "serve", *options], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as node:
             try:
-                deadline = time.monotonic() + START_SECONDS_MAX
-                while not is_ready(port):
-                    if node.poll() is not None or time.monotonic() > deadline:
-                        sys.exit(f"{binary} has not started")
-                    time.sleep(0.02)
+                wait_until_ready(node, port, START_SECONDS_MAX)
                 yield Node(node.pid, port)
             finally:
                 node.kill()

@@ -46,6 +46,14 @@ def is_ready(port: int) -> bool:
             return False
 
 
+def wait_until_ready(process: subprocess.Popen[bytes], port: int, seconds_max: float) -> None:
+    deadline = time.monotonic() + seconds_max
+    while not is_ready(port):
+        if process.poll() is not None or time.monotonic() > deadline:
+            sys.exit(f"{process.args!r} has not started")
+        time.sleep(0.2)
+
+
 class Node:
     """The only node of a cluster under callgrind, and its callers."""
 
@@ -88,11 +96,7 @@ def started(binary: Path) -> Iterator[Node]:
         serve = [str(binary), "serve", *options, f"--data={directory}/data"]
         with subprocess.Popen([*callgrind, *serve], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
             try:
-                deadline = time.monotonic() + START_SECONDS_MAX
-                while not is_ready(port):
-                    if process.poll() is not None or time.monotonic() > deadline:
-                        sys.exit(f"{binary} has not started")
-                    time.sleep(0.2)
+                wait_until_ready(process, port, START_SECONDS_MAX)
                 yield Node(process.pid, port, Path(directory))
             finally:
                 process.kill()
