@@ -46,8 +46,9 @@ fn is_paused() -> bool {
     WORKED.get() >= ROUNDS_BEGIN && !begin_turn_if_due() && WORKED.get() >= TURN
 }
 
-/// Begins a new turn if the other tasks have had their rounds, and returns whether it has. Else it sees to it that they
-/// get them.
+/// Begins a new turn if the other tasks have had their rounds, and starts those rounds if they have not begun.
+///
+/// Returns `true` if a new turn has begun.
 #[cold]
 fn begin_turn_if_due() -> bool {
     OTHERS.with_borrow_mut(|others| {

@@ -9,7 +9,7 @@ use crate::rows::key_encoding::{Integer, begin_text, invert, write_integer, writ
 /// Larger arguments are not parsed, which would take longer than a read.
 const ARGUMENT_BYTES_MAX: usize = 256 << 10;
 
-/// Nor are arguments with so many values that their tree would take more memory than this.
+/// The most memory that parsed arguments may take. Larger ones are not parsed.
 const TREE_BYTES_MAX: usize = 1 << 20;
 
 /// A longer text is taken for content, and not for a part of a key. This also bounds the keys that wait for the pool.

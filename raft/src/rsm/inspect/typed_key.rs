@@ -11,7 +11,7 @@ use traitwire::log::Excerpt;
 
 use crate::reflect::json::quoted;
 
-/// JSON whose tree would take more memory than this is read only as a text. No key of a table has so many parts.
+/// The most memory that a key may take as parsed JSON. A larger one is read as plain text.
 const TREE_BYTES_MAX: usize = 8 << 20;
 
 /// The JSON that a typed key may stand for: itself if it is JSON, and then itself as a text.
