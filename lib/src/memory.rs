@@ -22,6 +22,8 @@ pub(crate) use self::budget::{NoRoom, Shortage, UNCOUNTED_BYTES};
 /// The budgets that the calls of one caller draw on: those of all clients, of the peers, or of one IP address.
 #[derive(Debug)]
 pub(crate) struct Memory {
+    /// What the libraries of HTTP keep for connections, beyond what each takes anyway.
+    pub(crate) connections: Arc<Budget>,
     /// Request bodies, and what they expand to by gzip or transcoding.
     pub(crate) bodies: Arc<Budget>,
     /// Large messages on WebSockets that are still arriving. They are apart from the bodies, so that a message can

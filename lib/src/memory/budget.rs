@@ -39,6 +39,7 @@ pub(crate) enum Holding {
     DecodedArguments,
     Streams,
     Replies,
+    Connections,
     #[cfg(feature = "grpc")]
     Http2Requests,
 }
@@ -59,6 +60,7 @@ impl From<NoRoom> for RpcError {
             Holding::DecodedArguments => "decoded arguments",
             Holding::Streams => "arguments and items of open streams",
             Holding::Replies => "unread replies",
+            Holding::Connections => "the buffers of connections",
             #[cfg(feature = "grpc")]
             Holding::Http2Requests => "open requests of HTTP/2",
         };
@@ -129,14 +131,29 @@ impl Budget {
 
     /// Whether the part that large reservations may use is used up, here or in the whole.
     pub(crate) fn is_full(&self) -> bool {
-        let is_full = self.used() >= self.limit_for_large() || self.is_short_beside(0);
+        let is_full = self.used() >= self.limit_for_large() || self.is_short_at(self.used());
         is_full || self.whole.as_ref().is_some_and(|whole| whole.is_full())
     }
 
-    /// Whether a shortage leaves no room for a large reservation that has `own_bytes` already.
-    fn is_short_beside(&self, own_bytes: usize) -> bool {
-        self.used().saturating_sub(own_bytes) > self.limit / SHORTAGE_PART
-            && self.shortage.is_some_and(|is_short| is_short())
+    /// Whether less than half of the part for large reservations is used, so that room may go to what is only useful.
+    pub(crate) fn is_ample(&self) -> bool {
+        let doubled = self.used().saturating_mul(2);
+        let is_ample = doubled < self.limit_for_large() && !self.is_short_at(doubled);
+        is_ample && self.whole.as_ref().is_none_or(|whole| whole.is_ample())
+    }
+
+    /// Fails if only the last quarter is left, here or in the whole. Unlike [`Budget::is_full`], it ignores a shortage.
+    #[cfg(feature = "grpc")]
+    pub(crate) fn check_uncrowded(&self) -> Result<(), NoRoom> {
+        if self.used() >= self.limit_for_large() {
+            return Err(self.no_room());
+        }
+        self.whole.as_ref().map_or(Ok(()), |whole| whole.check_uncrowded())
+    }
+
+    /// Whether a shortage leaves no room for a large reservation, if the others have `used_bytes`.
+    fn is_short_at(&self, used_bytes: usize) -> bool {
+        used_bytes > self.limit / SHORTAGE_PART && self.shortage.is_some_and(|is_short| is_short())
     }
 
     /// Whether unchecked reservations have taken more than the limit, here or in the whole.
@@ -184,7 +201,7 @@ impl Budget {
     /// Takes `bytes` for a reservation that then has `total_bytes`. Takes nothing unless there is room both in this
     /// budget and in the one that it is a share of.
     fn take(&self, bytes: usize, total_bytes: usize) -> Result<(), NoRoom> {
-        if total_bytes > SMALL_BYTES && self.is_short_beside(total_bytes - bytes) {
+        if total_bytes > SMALL_BYTES && self.is_short_at(self.used().saturating_sub(total_bytes - bytes)) {
             return Err(NoRoom { limit: self.limit / SHORTAGE_PART, ..self.no_room() });
         }
         // Large reservations must leave a quarter of the budget free, so that they never lock out small ones.
@@ -216,6 +233,14 @@ impl Reservation {
         self.budget.take(more, self.bytes.saturating_add(more))?;
         self.bytes += more;
         Ok(())
+    }
+
+    /// Raises the reservation to at least `bytes`, even if that exceeds the limit.
+    pub(crate) fn raise_unchecked(&mut self, bytes: usize) {
+        if bytes > self.bytes {
+            self.budget.take_unchecked(bytes - self.bytes);
+            self.bytes = bytes;
+        }
     }
 
     /// Returns all bytes to the budget.

@@ -6,16 +6,18 @@
 #[cfg(feature = "grpc")]
 mod fair_socket;
 mod farewell;
+#[cfg(feature = "grpc")]
+mod footprint;
 mod header_timer;
 #[cfg(feature = "grpc")]
 mod http2;
 #[cfg(feature = "grpc")]
 mod inbox;
+mod intake;
 #[cfg(feature = "grpc")]
 mod malformed;
 #[cfg(feature = "grpc")]
 mod pending_writes;
-mod read_buffer;
 #[cfg(feature = "grpc")]
 mod responder;
 
@@ -40,7 +42,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-use self::read_buffer::ReadBuffer;
+use self::intake::Intake;
 use super::admission::access::LocalAddress;
 use super::admission::limits::Limits;
 use super::admission::source::RequestSource;
@@ -48,7 +50,7 @@ use super::protocols::router;
 use super::sockets::listener::ConnectionInfo;
 use super::sockets::socket::Socket;
 use super::sockets::table::{ActiveRequest, CloseRequest, Connection, OpenConnection};
-use super::state::ServerState;
+use super::state::{ServerState, shutting_down};
 
 /// How long a server that shuts down waits for a caller that does not read, send or close.
 const SHUTDOWN_STALL_MAX: Duration = Duration::from_millis(500);
@@ -142,13 +144,14 @@ async fn serve_http1<S>(
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let wants_farewell = AtomicBool::new(false);
-    let read_buffer = ReadBuffer::default();
+    let budget = context.state.connection_budget();
     let respond = service_fn(|request: Request<hyper::body::Incoming>| {
-        let may_stay = read_buffer.has_room_after(&request, context.state.read_buffers());
+        // Idle connections must not keep the room that the long heads of others need.
+        let may_stay = !intake::is_long(request.headers()) || budget.is_ample();
         wants_farewell.store(farewell::is_requested(request.headers()), Ordering::Relaxed);
         let context = Arc::clone(context);
+        let active = context.connection.begin_request();
         async move {
-            let active = context.connection.begin_request();
             let mut response = context.respond(request.map(Body::new)).await;
             // A WebSocket has buffers of its own.
             if !may_stay && response.status() != StatusCode::SWITCHING_PROTOCOLS {
@@ -159,6 +162,7 @@ async fn serve_http1<S>(
     });
     let connection = &context.connection;
     let http = http1_settings(context.state.limits());
+    let socket = Intake::new(socket, Arc::clone(connection), budget, header_bytes(context.state.limits()));
     let mut serving = http.serve_connection(TokioIo::new(socket), respond).with_upgrades();
     // A farewell promises that the next request is not executed, which is only certain between two requests.
     let is_farewell_due = || wants_farewell.load(Ordering::Relaxed) && connection.is_idle();
@@ -168,15 +172,18 @@ async fn serve_http1<S>(
             biased;
             // An aborted connection is not polled: it could begin a request whose reply would be dropped.
             ended = poll_fn(|task| if connection.is_aborted() { Poll::Pending } else { serving.poll_unpin(task) }) => {
-                if let Err(error) = ended {
-                    tracing::debug!(%error, "a connection ended");
-                }
-                break;
+                let Err(error) = ended else { break };
+                tracing::debug!(%error, "a connection ended");
+                // A response that is still being written must not be mixed with another.
+                let Some(parts) = serving.into_parts().filter(|_| connection.is_idle()) else { break };
+                let (socket, Some(no_room)) = parts.io.into_inner().into_parts() else { break };
+                drop(parts.read_buf);
+                return farewell::refuse(socket, &no_room.into()).await;
             }
             // This needs no waker: it can only change while `serving` is polled.
             () = poll_fn(|_| if is_farewell_due() { Poll::Ready(()) } else { Poll::Pending }), if is_closing => {
                 let Some(parts) = serving.into_parts() else { return };
-                return farewell::at_shutdown(parts.io.into_inner()).await;
+                return farewell::refuse(parts.io.into_inner(), &shutting_down()).await;
             }
             request = connection.close_requested() => match request {
                 CloseRequest::Abort => {
@@ -224,8 +231,12 @@ fn http1_settings(limits: &Limits) -> http1::Builder {
     settings
         .timer(header_timer::HeaderTimer::default())
         .header_read_timeout(limits.header_timeout)
-        .max_buf_size(limits.header_bytes.max(HEADER_BYTES_MIN));
+        .max_buf_size(header_bytes(limits));
     settings
+}
+
+fn header_bytes(limits: &Limits) -> usize {
+    limits.header_bytes.max(HEADER_BYTES_MIN)
 }
 
 /// Runs `continuation`, the session of a WebSocket, until it ends or the connection is aborted. A graceful close is

@@ -46,10 +46,7 @@ use crate::error::{RpcError, RpcResult};
 use crate::handler::Handler;
 use crate::layer::Layer;
 use crate::log::LogThrottle;
-use crate::memory::{Budget, Holding, Memory, Shortage};
-
-/// Read buffers may take this many times what bodies may. With the default limits, that suffices for 2,048 connections.
-const READ_BUFFERS_PER_BODY_BYTE: usize = 4;
+use crate::memory::{Memory, Shortage};
 
 /// The largest number of permits that a semaphore can have on any platform. Tokio keeps three bits for itself.
 const PERMITS_MAX: usize = u32::MAX as usize >> 3;
@@ -88,8 +85,6 @@ struct Shared {
     grpc: grpc::Shared,
     memory: Arc<Memory>,
     peer_memory: Arc<Memory>,
-    /// The grown read buffers of HTTP/1 connections, which outlive their requests and callers.
-    read_buffers: Arc<Budget>,
     bodies: Bodies,
     peer_bodies: Bodies,
     /// Allows the streams that wait for room one search for a stalled connection in each [`SEARCH_INTERVAL`].
@@ -175,7 +170,6 @@ impl ServerState {
         let health = Arc::new(parts.health);
         let services = handler.services();
         let memory = Memory::for_clients(&limits, parts.shortage);
-        let read_buffer_bytes = limits.total_body_bytes.saturating_mul(READ_BUFFERS_PER_BODY_BYTE);
         Self {
             only_monitoring: false,
             mount: Mount::Whole,
@@ -194,7 +188,6 @@ impl ServerState {
                 streams: Arc::new(Semaphore::new(limits.streams.min(PERMITS_MAX))),
                 peer_memory: Arc::new(Memory::for_peers(&limits, &memory)),
                 memory: Arc::new(memory),
-                read_buffers: Budget::shrinking(Holding::Bodies, read_buffer_bytes, parts.shortage),
                 bodies: Bodies::default(),
                 peer_bodies: Bodies::default(),
                 stall_searches: LogThrottle::new(SEARCH_INTERVAL),

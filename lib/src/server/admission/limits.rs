@@ -67,14 +67,19 @@ settings! {
         client_streams: usize = 512,
         /// How long a caller may take to begin the next item of its stream, unless the reply is a stream too. 10 min.
         client_stream_timeout: Duration = Duration::from_secs(600),
-        /// The percentage of the above limits on calls, streams, request bodies and unread replies that one IP address
-        /// may use. Callers on the server's own machine, such as a proxy, are exempt. 50.
+        /// The percentage of the limits on calls, streams, request bodies, unread replies and `connection_bytes` that
+        /// one IP address may use. Callers on the server's own machine, such as a proxy, are exempt. 50.
         percent_per_address: usize = 50,
         /// Open connections. Beyond that, those that have been idle longest are closed to make room. The number of
         /// files that the process may open can lower this limit: see
         /// [`Limits::reserved_descriptors`](#structfield.reserved_descriptors). Streams leave the last sixteenth to
         /// calls. 4,608.
         connections: usize = 4_608,
+        /// The memory that all connections take beyond the first 32 KiB of each: for headers of more than 8 KiB, and for
+        /// HTTP/2, which needs another 32 KiB, and 1.5 KiB for each request that it has had open at once. Once three
+        /// quarters are used, new connections of HTTP/2 and such headers are refused. A connection that would exceed
+        /// the whole is closed. 256 MiB.
+        connection_bytes: usize = 256 << 20,
         /// File descriptors that connections leave to the rest of the process, such as for files and connections to
         /// other servers; at most half of those that the process may open. The files of a node's tables are counted in
         /// addition. 128.

@@ -23,6 +23,7 @@ impl Memory {
     /// The budgets of the peers. Clients cannot use up the room for their requests.
     pub(in crate::server) fn for_peers(limits: &Limits, clients: &Self) -> Self {
         Self {
+            connections: Arc::clone(&clients.connections),
             streams: Arc::clone(&clients.streams),
             replies: Arc::clone(&clients.replies),
             ..Self::with_bodies(limits, limits.total_peer_body_bytes, None)
@@ -34,6 +35,7 @@ impl Memory {
         let replies = budget(Holding::Replies, limits.unread_reply_bytes);
         let arriving_bytes = room_for(total_body_bytes / ARRIVING_PART, limits.body_bytes);
         Self {
+            connections: budget(Holding::Connections, limits.connection_bytes),
             bodies: budget(Holding::Bodies, room_for(total_body_bytes, limits.body_bytes)),
             arriving_messages: budget(Holding::Bodies, arriving_bytes),
             decoded: budget(Holding::DecodedArguments, room_for(0, limits.decoded_bytes)),
@@ -50,6 +52,7 @@ impl Memory {
             budget.share(room_for(limits.share_of_address(budget.limit()), largest_bytes))
         };
         Self {
+            connections: share(&self.connections, 0),
             bodies: share(&self.bodies, limits.body_bytes),
             arriving_messages: share(&self.arriving_messages, limits.body_bytes),
             // This budget holds only two of the largest messages, which one address may send too.

@@ -3,8 +3,8 @@
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, Wake, Waker};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -17,8 +17,12 @@ const TURN_BYTES: usize = 16 << 10;
 
 /// The length, the type, the flags and the stream of a frame.
 const HEAD_BYTES: usize = 9;
-/// The type of a frame of settings.
+/// Types of frames.
+const HEADERS: u8 = 1;
 const SETTINGS: u8 = 4;
+
+/// The flag of a frame that has the whole head of its request.
+const END_HEADERS: u8 = 4;
 
 /// A connection ends if it sends more frames of settings in a second. Each can change the windows of all its streams.
 const SETTINGS_PER_SECOND: u32 = 50;
@@ -29,7 +33,9 @@ pub(super) struct FairSocket<S> {
     /// What was read since the last pause.
     turn_bytes: usize,
     pause: Option<Arc<Pause>>,
-    has_read: Arc<AtomicBool>,
+    reads: Arc<Reads>,
+    /// How many requests have begun since h2 last had nothing to write. It keeps their streams at least until then.
+    unflushed_requests: usize,
     /// Whether any request has been answered.
     has_answered: bool,
     /// How many bytes are still to come before the next frame: the rest of the preface, or of a payload.
@@ -39,6 +45,31 @@ pub(super) struct FairSocket<S> {
     /// How many frames of settings have arrived since `settings_since`.
     settings_count: u32,
     settings_since: Instant,
+}
+
+/// What a socket has read, for the connection that has handed it to h2.
+#[derive(Default)]
+pub(super) struct Reads {
+    has_read: AtomicBool,
+    has_long_head: AtomicBool,
+    most_unflushed_requests: AtomicUsize,
+}
+
+impl Reads {
+    /// Whether anything has been read since the last call.
+    pub(super) fn take_has_read(&self) -> bool {
+        self.has_read.swap(false, Ordering::Relaxed)
+    }
+
+    /// Whether the head of any request has spanned several frames.
+    pub(super) fn has_long_head(&self) -> bool {
+        self.has_long_head.load(Ordering::Relaxed)
+    }
+
+    /// The most requests that have begun between two flushes.
+    pub(super) fn most_unflushed_requests(&self) -> usize {
+        self.most_unflushed_requests.load(Ordering::Relaxed)
+    }
 }
 
 /// Lasts until the runtime has looked at the other sockets, however often the connection is polled meanwhile.
@@ -72,7 +103,8 @@ impl<S> FairSocket<S> {
             socket,
             turn_bytes: 0,
             pause: None,
-            has_read: Arc::default(),
+            reads: Arc::default(),
+            unflushed_requests: 0,
             has_answered: false,
             bytes_to_skip: preface_bytes,
             head: Vec::new(),
@@ -81,9 +113,8 @@ impl<S> FairSocket<S> {
         }
     }
 
-    /// A flag that each read sets.
-    pub(super) fn has_read(&self) -> Arc<AtomicBool> {
-        Arc::clone(&self.has_read)
+    pub(super) fn reads(&self) -> Arc<Reads> {
+        Arc::clone(&self.reads)
     }
 
     /// Looks at what the server writes until it has answered a request, so that a malformed first one is logged.
@@ -103,19 +134,31 @@ impl<S> FairSocket<S> {
             let (part, rest) = bytes.split_at(bytes.len().min(missing));
             self.head.extend_from_slice(part);
             bytes = rest;
-            let Ok([high, middle, low, kind, ..]) = <[u8; HEAD_BYTES]>::try_from(&self.head[..]) else {
+            let Ok([high, middle, low, kind, flags, ..]) = <[u8; HEAD_BYTES]>::try_from(&self.head[..]) else {
                 // The rest of the head comes with the next read.
                 continue;
             };
             self.head.clear();
             // The head begins with the length of the payload in 24 bits.
             self.bytes_to_skip = u32::from_be_bytes([0, high, middle, low]) as usize;
-            if kind == SETTINGS {
-                self.count_settings()?;
+            match kind {
+                HEADERS => self.count_request(flags),
+                SETTINGS => self.count_settings()?,
+                _ => {}
             }
         }
         self.bytes_to_skip -= bytes.len();
         Ok(())
+    }
+
+    fn count_request(&mut self, flags: u8) {
+        self.unflushed_requests += 1;
+        if self.unflushed_requests > self.reads.most_unflushed_requests() {
+            self.reads.most_unflushed_requests.store(self.unflushed_requests, Ordering::Relaxed);
+        }
+        if flags & END_HEADERS == 0 {
+            self.reads.has_long_head.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Counts a frame of settings. Fails if there have been too many within a second.
@@ -157,7 +200,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for FairSocket<S> {
         }
         let bytes = &buffer.filled()[before..];
         self.turn_bytes += bytes.len();
-        self.has_read.store(true, Ordering::Relaxed);
+        self.reads.has_read.store(true, Ordering::Relaxed);
         Poll::Ready(self.count_frames(bytes))
     }
 }
@@ -183,7 +226,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for FairSocket<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_flush(context)
+        // h2 flushes once it has written all that it can.
+        ready!(Pin::new(&mut self.socket).poll_flush(context))?;
+        self.unflushed_requests = 0;
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -4,7 +4,6 @@
 
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
@@ -19,13 +18,17 @@ use http::{Method, Request, StatusCode};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-use super::fair_socket::FairSocket;
+use super::fair_socket::{FairSocket, Reads};
+use super::footprint::{Demand, Footprint};
 use super::inbox::RequestBody;
 use super::pending_writes::{self, PendingWrites, Piece, WatchedBody};
 use super::responder::Responder;
-use super::{ConnectionContext, HEADER_BYTES_MIN, HTTP2_PREFACE, SHUTDOWN_STALL_MAX};
+use super::{ConnectionContext, HTTP2_PREFACE, SHUTDOWN_STALL_MAX, farewell, header_bytes};
 use crate::error::RpcError;
+use crate::log::LogThrottle;
+use crate::memory::Reservation;
 use crate::server::admission::limits::Limits;
+use crate::server::pace;
 use crate::server::protocols::router;
 use crate::server::response::Rejection;
 use crate::server::sockets::table::CloseRequest;
@@ -49,31 +52,64 @@ const SMALL_FRAMES_BYTES: usize = 4 << 20;
 /// How many requests of a connection are admitted although others have used up the room for them.
 const OWN_REQUESTS: usize = 4;
 
+/// How long a connection may be idle while new ones find no room.
+const CROWDED_IDLE_MAX: Duration = Duration::from_secs(1);
+
+/// The types of two frames.
+const SETTINGS: u8 = 4;
+const GOAWAY: u8 = 7;
+
 /// Serves a connection until it closes.
 pub(super) async fn serve(
     socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     context: Arc<ConnectionContext>,
 ) {
-    if let Err(error) = try_serve(FairSocket::new(socket, HTTP2_PREFACE.len()), context).await {
+    let footprint = match Footprint::new(context.state.connection_budget()) {
+        Ok(footprint) => footprint,
+        Err(no_room) => return farewell::close_after(socket, &refusal(&no_room.into())).await,
+    };
+    // A connection that is refused needs no room for this future.
+    let serving = Box::pin(try_serve(FairSocket::new(socket, HTTP2_PREFACE.len()), footprint, context));
+    if let Err(error) = serving.await {
         tracing::debug!(%error, "a connection ended");
     }
 }
 
+/// The frames that refuse a connection before h2 has allocated anything for it. They tell the caller why, and that none
+/// of its requests was executed (RFC 9113, 6.8).
+fn refusal(error: &RpcError) -> Vec<u8> {
+    let frame = |kind: u8, payload: &[u8]| {
+        let [_, high, middle, low] = u32::try_from(payload.len()).expect("the message is short").to_be_bytes();
+        [&[high, middle, low, kind, 0, 0, 0, 0, 0], payload].concat()
+    };
+    let last_stream = 0_u32.to_be_bytes();
+    let reason = u32::from(Reason::ENHANCE_YOUR_CALM).to_be_bytes();
+    let go_away = [&last_stream, &reason, error.message().as_bytes()].concat();
+    [frame(SETTINGS, &[]), frame(GOAWAY, &go_away)].concat()
+}
+
 /// Serves requests, and checks the time limits of the connection at intervals. Returns `Ok` also if the server drops
-/// the connection: it was aborted or idle, or its caller has stopped reading or answering pings.
+/// the connection: it was aborted or idle, it has no room, or its caller has stopped reading or answering pings.
 async fn try_serve(
     socket: FairSocket<impl AsyncRead + AsyncWrite + Unpin>,
+    footprint: Footprint,
     context: Arc<ConnectionContext>,
 ) -> Result<(), h2::Error> {
     let connection = &context.connection;
     let limits = context.state.limits();
-    let has_read = socket.has_read();
+    let reads = socket.reads();
     // The preface has arrived, so this does not wait for the caller.
     let mut http = settings(limits).handshake(socket).await?;
     let pings = http.ping_pong().expect("nothing else has taken it");
-    let mut keep_alive = KeepAlive { pings, has_read, since: Instant::now(), has_pinged: false };
-    let mut requests =
-        Requests { context: Arc::clone(&context), pending_writes: Arc::default(), arriving: FuturesUnordered::new() };
+    let mut keep_alive = KeepAlive { pings, reads: Arc::clone(&reads), since: Instant::now(), has_pinged: false };
+    let mut requests = Requests {
+        context: Arc::clone(&context),
+        pending_writes: Arc::default(),
+        arriving: FuturesUnordered::new(),
+        reads,
+        refused: 0,
+        footprint,
+    };
     // The checks run at least twice within the shortest time limit that they enforce.
     let shortest = limits.write_timeout.min(limits.header_timeout).min(limits.http2_ping_interval);
     let period = (shortest / 2).clamp(Duration::from_millis(1), CHECK_INTERVAL);
@@ -84,7 +120,10 @@ async fn try_serve(
     let mut is_shutting_down = false;
     loop {
         // `requests.poll` does the work. `flush` then wakes the handlers that wait for their headers to be written.
-        let serving = poll_fn(|task| connection.queued_headers.flush(task, |task| requests.poll(&mut http, task)));
+        let serving = poll_fn(|task| {
+            ready!(pace::poll_turn(task));
+            pace::count(|| connection.queued_headers.flush(task, |task| requests.poll(&mut http, task)))
+        });
         tokio::select! {
             biased;
             request = connection.close_requested() => match request {
@@ -96,7 +135,8 @@ async fn try_serve(
         }
         // `idle` is the time without an open request, and `stalled` the time for which the caller has not read.
         let idle = connection.idle_for();
-        if closing_since.is_none() && (is_shutting_down || idle >= limits.header_timeout) {
+        let is_in_the_way = idle >= CROWDED_IDLE_MAX && requests.footprint.budget().check_uncrowded().is_err();
+        if closing_since.is_none() && (is_shutting_down || is_in_the_way || idle >= limits.header_timeout) {
             closing_since = Some(Instant::now());
             http.graceful_shutdown();
         }
@@ -131,6 +171,10 @@ struct Requests {
     pending_writes: Arc<PendingWrites>,
     /// One future for each body that has not ended.
     arriving: FuturesUnordered<BoxFuture<'static, ()>>,
+    reads: Arc<Reads>,
+    /// How many streams have been refused. h2 remembers each for a while, to ignore the rest of its frames.
+    refused: usize,
+    footprint: Footprint,
 }
 
 impl Requests {
@@ -144,9 +188,22 @@ impl Requests {
             // This drives all reads and writes, so bodies may have new frames even if there is no new request.
             let accepted = http.poll_accept(task)?;
             self.poll_bodies(task);
+            if !self.has_room() {
+                return Poll::Ready(refuse_rest(http, accepted, task));
+            }
             let Some((request, sender)) = ready!(accepted) else { return Poll::Ready(Ok(())) };
             self.begin(request, sender);
         }
+    }
+
+    /// Charges what h2 keeps by now. Returns `false` if the connection must close for that.
+    fn has_room(&mut self) -> bool {
+        let open = self.context.connection.requests();
+        let streams_max = self.context.state.limits().http2_streams;
+        // A stream whose response is complete stays in h2 until its last piece has been written.
+        let active = self.reads.most_unflushed_requests().max(open + self.pending_writes.count());
+        let streams = active.min(streams_max) + self.refused.min(streams_max);
+        self.footprint.update(Demand { streams, has_long_head: self.reads.has_long_head() }, open > 0)
     }
 
     /// Moves the frames that h2 has just read into the inboxes of their requests.
@@ -167,14 +224,15 @@ impl Requests {
         let (head, body) = request.into_parts();
         let text_bytes = text_bytes(&head);
         // An estimate of the request's memory: the text of its path and headers, plus fixed overheads.
-        let room = context.state.reserve_request(REQUEST_BYTES + text_bytes + HEADER_BYTES * head.headers.len());
-        if room.is_none() && context.connection.requests() >= OWN_REQUESTS {
+        let bytes = REQUEST_BYTES + text_bytes + HEADER_BYTES * head.headers.len();
+        let Some(room) = context.state.reserve_request(bytes).or_else(|| self.own_room(bytes)) else {
+            self.refused += 1;
             // Clients know from this that the request was not executed.
             return sender.send_reset(Reason::REFUSED_STREAM);
-        }
+        };
         // Until the response has been sent, these keep the request counted as active and its memory reserved.
         let held = (context.connection.begin_request(), room);
-        let mut body = RequestBody::new(body, &head.headers);
+        let mut body = RequestBody::new(body, &head.headers, self.footprint.budget());
         let mut body_in_use = None;
         // If the body is still arriving, the connection's task polls `receiving` to take its frames from h2.
         if let Some((receiving, in_use)) = body.receive_rest(&context.state) {
@@ -201,12 +259,45 @@ impl Requests {
             }
         });
     }
+
+    /// Room for one of the few requests that a connection may have although others have used up the room for them.
+    fn own_room(&self, bytes: usize) -> Option<Reservation> {
+        let budget = self.footprint.budget();
+        let has_room = self.context.connection.requests() < OWN_REQUESTS && budget.check_uncrowded().is_ok();
+        has_room.then(|| budget.reserve_unchecked(bytes))
+    }
+}
+
+/// Refuses the requests that h2 has read for a connection that must close, beginning with `accepted`. So its caller
+/// knows that those were not executed.
+#[cold]
+fn refuse_rest(
+    http: &mut Connection<impl AsyncRead + AsyncWrite + Unpin, Piece>,
+    mut accepted: Poll<Option<(Request<RecvStream>, SendResponse<Piece>)>>,
+    task: &mut Context<'_>,
+) -> Result<(), h2::Error> {
+    static THROTTLE: LogThrottle = LogThrottle::new(Duration::from_secs(10));
+    if let Some(suppressed) = THROTTLE.permit() {
+        tracing::warn!(suppressed, "closed a connection of HTTP/2 that has grown beyond the limit `connection_bytes`");
+    }
+    let mut unanswered = Vec::new();
+    // This ends with the turn of the socket at the latest.
+    while let Poll::Ready(Some(request)) = accepted {
+        unanswered.push(request);
+        accepted = http.poll_accept(task)?;
+    }
+    for (_, sender) in &mut unanswered {
+        sender.send_reset(Reason::REFUSED_STREAM);
+    }
+    // The caller gets only what the socket takes without waiting.
+    let _ = http.poll_closed(task)?;
+    Ok(())
 }
 
 /// Finds out whether a silent caller is still there.
 struct KeepAlive {
     pings: PingPong,
-    has_read: Arc<AtomicBool>,
+    reads: Arc<Reads>,
     /// When the caller was last heard, or got its ping.
     since: Instant,
     has_pinged: bool,
@@ -215,7 +306,7 @@ struct KeepAlive {
 impl KeepAlive {
     /// Sends a ping after `interval` of silence. Returns `false` after as much silence again.
     fn check(&mut self, interval: Duration) -> bool {
-        if self.has_read.swap(false, Ordering::Relaxed) {
+        if self.reads.take_has_read() {
             self.since = Instant::now();
             self.has_pinged = false;
             return true;
@@ -258,10 +349,6 @@ fn settings(limits: &Limits) -> Builder {
         .data_frame_budget(SMALL_FRAMES_BYTES)
         .max_send_buffer_size(clamped(limits.http2_send_buffer_bytes) as usize);
     settings
-}
-
-fn header_bytes(limits: &Limits) -> usize {
-    limits.header_bytes.max(HEADER_BYTES_MIN)
 }
 
 fn large_headers(limit: usize) -> Rejection {

@@ -18,6 +18,7 @@ use hyper::body::{Frame, SizeHint};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use crate::memory::{Budget, Reservation, UNCOUNTED_BYTES};
 use crate::server::state::ServerState;
 use crate::sync::Mutex;
 
@@ -36,6 +37,8 @@ struct Inbox {
     /// The oldest frame, which is not copied, and those after it.
     first: Bytes,
     later: BytesMut,
+    /// The charge for these, until the inbox is empty again.
+    room: Reservation,
     /// How the body has ended.
     end: Option<Result<(), Reason>>,
     reader: Option<Waker>,
@@ -51,6 +54,10 @@ impl Inbox {
                 Some(Ok(data)) => self.later.extend_from_slice(&data),
                 Some(Err(error)) => self.end = Some(Err(error.reason().unwrap_or(Reason::CANCEL))),
                 None => self.end = Some(Ok(())),
+            }
+            let bytes = self.first.len() + self.later.capacity();
+            if bytes > UNCOUNTED_BYTES {
+                self.room.raise_unchecked(bytes);
             }
             self.wake_reader();
         }
@@ -79,6 +86,9 @@ impl Inbox {
         } else {
             self.later.split_to(CHUNK_BYTES).freeze()
         };
+        if self.is_empty() {
+            self.room.release();
+        }
         // If the stream has closed, its window no longer matters.
         let _ = self.stream.flow_control().release_capacity(chunk.len());
         Some(chunk)
@@ -97,8 +107,10 @@ pub(super) struct RequestBody {
 }
 
 impl RequestBody {
-    pub(super) fn new(stream: RecvStream, headers: &HeaderMap) -> Self {
-        let inbox = Inbox { stream, first: Bytes::new(), later: BytesMut::new(), end: None, reader: None };
+    /// What waits for the reader is charged to `budget`.
+    pub(super) fn new(stream: RecvStream, headers: &HeaderMap, budget: &Arc<Budget>) -> Self {
+        let room = budget.empty_reservation();
+        let inbox = Inbox { stream, first: Bytes::new(), later: BytesMut::new(), room, end: None, reader: None };
         let announced = headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
         Self { inbox: Arc::new(Mutex::new(inbox)), announced, in_use: None }
     }

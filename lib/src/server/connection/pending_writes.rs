@@ -64,6 +64,11 @@ struct WaitingPiece {
 }
 
 impl PendingWrites {
+    /// How many pieces wait.
+    pub(super) fn count(&self) -> usize {
+        self.0.lock().waiting.len()
+    }
+
     /// Resets the streams that have waited for `timeout`, and marks `connection` as stalled while any piece waits.
     /// Returns `false` if a piece has waited twice as long, so that the whole connection must be closed.
     pub(super) fn check(&self, connection: &Connection, timeout: Duration) -> bool {
@@ -138,15 +143,11 @@ pub(super) struct WatchedBody {
     /// The trailers of `body`, while they wait for `sent`.
     trailers: Option<HeaderMap>,
     /// Keeps the request active, and its memory reserved, until the response has been sent.
-    _held: (ActiveRequest, Option<Reservation>),
+    _held: (ActiveRequest, Reservation),
 }
 
 impl WatchedBody {
-    pub(super) fn new(
-        body: Body,
-        pending_writes: Arc<PendingWrites>,
-        held: (ActiveRequest, Option<Reservation>),
-    ) -> Self {
+    pub(super) fn new(body: Body, pending_writes: Arc<PendingWrites>, held: (ActiveRequest, Reservation)) -> Self {
         Self {
             body,
             pending_writes,

@@ -84,6 +84,8 @@ pub(in crate::server) struct Connection {
     pub(super) has_moved: AtomicBool,
     is_aborted: AtomicBool,
     close_requested: Notify,
+    /// Whether it has been given a continuation.
+    has_left_http: AtomicBool,
     /// What the connection does after HTTP.
     continuation: Mutex<Option<BoxFuture<'static, ()>>>,
 }
@@ -227,6 +229,7 @@ impl Connection {
             has_moved: AtomicBool::new(false),
             is_aborted: AtomicBool::new(false),
             close_requested: Notify::new(),
+            has_left_http: AtomicBool::new(false),
             continuation: Mutex::default(),
         };
         connection.touch();
@@ -240,9 +243,19 @@ impl Connection {
         ActiveRequest(Arc::clone(self))
     }
 
+    /// How many requests are open.
+    pub(in crate::server) fn requests(&self) -> usize {
+        self.requests.load(Ordering::Relaxed)
+    }
+
     /// Lets the connection go on with another protocol after the current response.
     pub(in crate::server) fn continue_with(&self, continuation: BoxFuture<'static, ()>) {
         *self.continuation.lock() = Some(continuation);
+        self.has_left_http.store(true, Ordering::Relaxed);
+    }
+
+    pub(in crate::server) fn has_left_http(&self) -> bool {
+        self.has_left_http.load(Ordering::Relaxed)
     }
 
     pub(in crate::server) fn take_continuation(&self) -> Option<BoxFuture<'static, ()>> {

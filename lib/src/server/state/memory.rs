@@ -20,8 +20,9 @@ impl ServerState {
         }
     }
 
-    pub(in crate::server) fn read_buffers(&self) -> &Arc<Budget> {
-        &self.shared.read_buffers
+    /// The budget for the buffers of this connection.
+    pub(in crate::server) fn connection_budget(&self) -> &Arc<Budget> {
+        &self.memory(false).connections
     }
 
     /// The bodies of requests, which those of peers do not share with others.

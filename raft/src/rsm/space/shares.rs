@@ -23,6 +23,9 @@ const PEER_BODY_BYTES_MIN: usize = 16 << 20;
 const UNREAD_PART: u64 = 4;
 const HTTP2_PART: u64 = 8;
 
+/// What connections take beyond their first size is at most this part of the memory.
+const CONNECTIONS_PART: u64 = 8;
+
 /// The decoded arguments of one call take at most this part of the memory, and those of all calls twice as much. A
 /// check of arguments may hold them up to three times.
 const DECODED_PART: u64 = 24;
@@ -93,6 +96,7 @@ pub(crate) fn server_limits(memory: Option<u64>) -> Limits {
         .total_stream_bytes(usual.total_stream_bytes.min(divided(memory, STREAMS_PART)))
         .concurrent_calls(usual.concurrent_calls.min(divided(memory, MEMORY_PER_CALL)))
         .streams(usual.streams.min(divided(memory, MEMORY_PER_STREAM)))
+        .connection_bytes(usual.connection_bytes.min(divided(memory, CONNECTIONS_PART)))
         .connections(usual.connections.min(divided(memory, MEMORY_PER_CONNECTION)))
 }
 
@@ -129,12 +133,13 @@ mod tests {
 
     #[test]
     fn calls_in_flight_take_less_on_a_small_node() {
-        // Bodies, those of peers, unread replies, requests of HTTP/2, uncommitted entries, decoded arguments, streams.
+        // Bodies, those of peers, unread replies, requests of HTTP/2, uncommitted entries, decoded arguments, streams,
+        // connections.
         for (memory_mib, expected_mib, streams, connections, calls) in [
-            (Some(192), [12, 16, 21, 10, 12, 8, 16], 768, 1_024, 6_144),
-            (Some(512), [32, 32, 64, 32, 32, 21, 42], 2_048, 2_730, 16_384),
-            (Some(4_096), [64, 32, 96, 96, 64, 128, 128], 4_096, 4_608, 16_384),
-            (None, [64, 32, 96, 96, 64, 128, 128], 4_096, 4_608, 16_384),
+            (Some(192), [12, 16, 21, 10, 12, 8, 16, 24], 768, 1_024, 6_144),
+            (Some(512), [32, 32, 64, 32, 32, 21, 42, 64], 2_048, 2_730, 16_384),
+            (Some(4_096), [64, 32, 96, 96, 64, 128, 128, 256], 4_096, 4_608, 16_384),
+            (None, [64, 32, 96, 96, 64, 128, 128, 256], 4_096, 4_608, 16_384),
         ] {
             let memory = memory_mib.map(|mib| mib * MIB);
             let it = server_limits(memory);
@@ -147,6 +152,7 @@ mod tests {
                 uncommitted,
                 it.decoded_bytes,
                 it.total_stream_bytes,
+                it.connection_bytes,
             ];
             assert_eq!(bytes.map(|bytes| bytes >> 20), expected_mib, "{memory_mib:?}");
             assert_eq!((it.streams, it.connections), (streams, connections), "{memory_mib:?}");

@@ -33,11 +33,6 @@ impl Connection {
         }
     }
 
-    /// How many requests are open.
-    pub(in crate::server) fn requests(&self) -> usize {
-        self.requests.load(Ordering::Relaxed)
-    }
-
     /// How long it has had no request.
     pub(in crate::server) fn idle_for(&self) -> Duration {
         let since = self.active_us.load(Ordering::Relaxed);

@@ -8,7 +8,7 @@ use futures_util::{StreamExt, stream};
 use tokio::io::AsyncWriteExt;
 
 use super::services::{Service, Size};
-use super::wire::{self, Binary, Json, Message, Outcome};
+use super::wire::{self, Binary, Burst, Json, Message, Outcome};
 
 const JSON: [Json; 7] = [Json::Post, Json::Gzip, Json::Rpc, Json::Batch, Json::WebSocket, Json::Mcp, Json::Wrapped];
 const BINARY: [Binary; 3] = [Binary::Grpc, Binary::GrpcWeb, Binary::Connect];
@@ -38,9 +38,13 @@ pub(super) enum Act {
     UnfinishedFrames,
     /// WebSockets that have sent one large message, and stay open.
     IdleSockets,
+    /// Many connections with a large cookie each.
+    LongHeads,
+    /// Connections of HTTP/2 that send a thousand small requests at once, and stay open.
+    Bursts,
 }
 
-pub(super) const ACTS: [Act; 9] = [
+pub(super) const ACTS: [Act; 11] = [
     Act::Shapes,
     Act::PaddedGzip,
     Act::LongAnswer,
@@ -50,6 +54,8 @@ pub(super) const ACTS: [Act; 9] = [
     Act::UnfinishedBodies,
     Act::UnfinishedFrames,
     Act::IdleSockets,
+    Act::LongHeads,
+    Act::Bursts,
 ];
 
 pub(super) type Verdict = Result<(), String>;
@@ -75,6 +81,8 @@ impl Caller {
             Act::UnfinishedBodies => self.leave_bodies_unfinished().await,
             Act::UnfinishedFrames => self.leave_frames_unfinished().await,
             Act::IdleSockets => self.leave_sockets_idle().await,
+            Act::LongHeads => self.send_long_heads().await,
+            Act::Bursts => self.send_bursts().await,
         }
     }
 
@@ -226,6 +234,35 @@ impl Caller {
             judge_message(Size::Ordinary, &Outcome::of(answer.await))?;
         }
         Ok(())
+    }
+
+    async fn send_long_heads(&self) -> Verdict {
+        let Message { method, arguments, .. } = self.service.good_call();
+        let cookie = format!("cookie: {}\r\n", "c".repeat(30_000));
+        let announce = || wire::announce_body(self.node, method, &cookie, arguments.len());
+        // Each connection keeps its head until the body has come.
+        let sockets: Vec<_> = stream::iter(0..3 * self.megabytes).then(|_| announce()).collect().await;
+        let mut outcomes = Vec::new();
+        for socket in sockets.into_iter().rev() {
+            let answer = async {
+                let mut socket = socket?;
+                // A connection that was refused may be closed by now.
+                let _ = socket.write_all(arguments.as_bytes()).await;
+                wire::read_until(&mut socket, |text| text.ends_with('}')).await
+            };
+            outcomes.push(Outcome::of(answer.await));
+        }
+        judge_excess(&outcomes, "buffers of connections")
+    }
+
+    async fn send_bursts(&self) -> Verdict {
+        let bursts = join_all((0..self.megabytes).map(|_| wire::send_burst(self.node))).await;
+        let has = |expected| bursts.iter().flatten().any(|(burst, _)| *burst == expected);
+        match (has(Burst::Answered), has(Burst::Refused)) {
+            (true, true) => Ok(()),
+            (false, _) => Err("no burst was answered".to_owned()),
+            (true, false) => Err("no burst has met the limit of the buffers of connections".to_owned()),
+        }
     }
 }
 

@@ -116,6 +116,8 @@ async fn a_node_that_forgets_a_budget_is_found() {
     for (budget, act) in [
         ("bodies", Act::UnfinishedBodies),
         ("bodies", Act::UnfinishedFrames),
+        ("connections", Act::LongHeads),
+        ("connections", Act::Bursts),
         ("decoded", Act::Shapes),
         ("decoded", Act::SlowCalls),
         ("streams", Act::LargeStreams),

@@ -154,6 +154,38 @@ async fn grpc(node: SocketAddr, path: &str, body: Vec<u8>) -> anyhow::Result<Str
     Ok(format!("{:?} {:?}", head.headers, body.trailers().await?))
 }
 
+/// What the node has first said to a burst.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Burst {
+    Answered,
+    Refused,
+}
+
+/// Sends a thousand requests of HTTP/2 for a page that does not exist, in one write. The connection stays open.
+pub(super) async fn send_burst(node: SocketAddr) -> io::Result<(Burst, TcpStream)> {
+    const HEADERS: u8 = 1;
+    const RESET: u8 = 3;
+    const GO_AWAY: u8 = 7;
+    let mut frames = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec();
+    for stream in (1_u32..).step_by(2).take(1_000) {
+        // The whole request is three entries of the static table: `GET`, `http` and `/index.html`.
+        frames.extend([&[0, 0, 3, HEADERS, 5][..], &stream.to_be_bytes(), b"\x82\x86\x85"].concat());
+    }
+    let mut socket = connect(node).await?;
+    socket.write_all(&frames).await?;
+    loop {
+        let mut head = [0; 9];
+        socket.read_exact(&mut head).await?;
+        let [_, high, low, kind, ..] = head;
+        socket.read_exact(&mut vec![0; u16::from_be_bytes([high, low]).into()]).await?;
+        match kind {
+            HEADERS => return Ok((Burst::Answered, socket)),
+            RESET | GO_AWAY => return Ok((Burst::Refused, socket)),
+            _ => {}
+        }
+    }
+}
+
 /// The system buffers little of what this socket does not read.
 async fn connect(node: SocketAddr) -> io::Result<TcpStream> {
     let socket = TcpSocket::new_v4()?;
