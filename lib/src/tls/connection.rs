@@ -17,6 +17,10 @@ use crate::log::LogThrottle;
 /// Limits the reports about connections that were ended: one caller may have many.
 static ENDED_LOG: LogThrottle = LogThrottle::new(Duration::from_secs(1));
 
+/// What rustls holds for a caller that does not read: one record. No budget counts it, and its default of 64 KiB would
+/// let thousands of such callers take a quarter of a small node.
+const UNSENT_BYTES_MAX: usize = 16 << 10;
+
 /// A connection of a [`TlsListener`](crate::TlsListener).
 ///
 /// When the certificate files change, or a certificate in the caller's chain expires, the next read or write verifies
@@ -33,7 +37,8 @@ pub struct TlsConnection<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin> TlsConnection<S> {
     /// Fails if a certificate of the caller has expired. rustls does not check that when it resumes a session, and each
     /// resumed session can be resumed again.
-    pub(super) fn new(stream: TlsStream<S>, tls: Tls, accepted_by: Arc<Certificates>) -> Result<Self> {
+    pub(super) fn new(mut stream: TlsStream<S>, tls: Tls, accepted_by: Arc<Certificates>) -> Result<Self> {
+        stream.get_mut().1.set_buffer_limit(Some(UNSENT_BYTES_MAX));
         let expires = expiries(&stream).min();
         let mut connection = Self { stream, tls, accepted_by, expires };
         connection.check()?;
