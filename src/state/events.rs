@@ -204,10 +204,11 @@ fn gone(revision: u64, oldest: u64) -> RpcError {
 }
 
 /// The error for a watcher that cannot be given the changes of `revision`. Another attempt would fail too.
-fn too_large(revision: u64, bytes_max: usize) -> RpcError {
+fn too_large(revision: u64, bytes_max: usize, has_previous: bool) -> RpcError {
+    let other_way = if has_previous { ", or watch without `previous`" } else { "" };
     let message = format!(
         "the changes of revision {revision} have more than {bytes_max} bytes, the limit of this node: begin again with \
-         `initial`, or watch without `previous`"
+         `initial`{other_way}"
     );
     RpcError::new(Code::OutOfRange, message)
 }
@@ -294,7 +295,7 @@ impl Ring {
                 let texts = [Some(&change.key), change.value.as_ref(), change.previous.as_ref()];
                 copied_bytes += texts.into_iter().flatten().map(|text| json_bytes(text)).sum::<u64>();
                 if copied_bytes > bytes_max as u64 {
-                    return Err(too_large(event.revision, bytes_max));
+                    return Err(too_large(event.revision, bytes_max, view.previous));
                 }
                 changes.push(change);
             }

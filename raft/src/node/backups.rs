@@ -39,6 +39,7 @@ static LOG: LogThrottle = LogThrottle::new(Duration::from_secs(1));
 pub(super) struct Backups {
     /// A permit for each backup that may still begin.
     slots: Arc<Semaphore>,
+    slot_count: usize,
     running: Mutex<BTreeMap<u64, Arc<Running>>>,
 }
 
@@ -58,7 +59,7 @@ impl Default for Backups {
 
 impl Backups {
     fn with_slots(count: usize) -> Self {
-        Self { slots: Arc::new(Semaphore::new(count)), running: Mutex::default() }
+        Self { slots: Arc::new(Semaphore::new(count)), slot_count: count, running: Mutex::default() }
     }
 
     fn running(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Running>>> {
@@ -73,8 +74,10 @@ impl Backups {
     /// Reserves room for a backup.
     pub(super) fn reserve(&self) -> RpcResult<OwnedSemaphorePermit> {
         self.slots.clone().try_acquire_owned().map_err(|_| {
-            let message =
-                "this node already serves as many backups as it can: wait until one ends, or ask another node";
+            let limit = self.slot_count;
+            let message = format!(
+                "this node already serves as many backups as it can, {limit}: wait until one ends, or ask another node"
+            );
             RpcError::resource_exhausted(message).not_executed()
         })
     }

@@ -24,6 +24,7 @@ use crate::client::session::{OpenRequestId, Session, Sessions};
 use crate::rsm::idempotency::LoggedKey;
 use crate::rsm::{Submission, WAIT_MAX, commit_deadline, deadline, deadline_within, time_for};
 use crate::rules;
+use crate::services::rsm::input::REPLIES_MAX;
 use crate::services::rsm::{CommandKey, CommandOrigin, ReplyErr, Rsm as _, RsmStub, SubmitArgs, Ticket};
 
 /// How long a node without a leader tries to learn an unknown outcome for a caller without a deadline.
@@ -137,7 +138,10 @@ impl DynLeaderClient {
         }
         if last_error == ReplyErr::TooManyUnanswered && pending.own.is_some() {
             // The session is this node's, and means nothing to the caller.
-            last_error = ReplyErr::Exhausted("too many commands of this node wait for the leader: retry later".into());
+            last_error = ReplyErr::Exhausted(format!(
+                "the commands of this node that wait for the leader have reached the limit of a session, \
+                 {REPLIES_MAX} replies or the memory for them: retry later"
+            ));
         }
         Err(pending.after_all_copies(self.with_cause_if_leaderless(last_error)))
     }

@@ -15,7 +15,7 @@ use traitwire::sync::Mutex;
 
 use crate::access::caller_name;
 use crate::rows::read_ahead::{Call, Plan, Priority, ROWS_MAX, ReadAhead};
-use crate::rsm::{DynRsm, deadline, not_submitted};
+use crate::rsm::{DynRsm, WAIT_MAX, deadline, not_submitted};
 use crate::services::rsm::ReplyErr;
 
 /// Once queries have run for this long, the next ones wait for [`PAUSE`], in which heartbeats leave and arrive.
@@ -148,7 +148,7 @@ impl DynRsm {
 }
 
 fn disk_is_slow() -> ReplyErr {
-    not_submitted("the disk is too slow for so many queries")
+    not_submitted(format!("the disk is too slow for so many queries, and each waits at most {WAIT_MAX:?}"))
 }
 
 #[cfg(test)]

@@ -173,7 +173,8 @@ impl Budget {
                 return Err(ReplyErr::Exhausted(cause));
             }
             if is_late {
-                return Err(ReplyErr::Exhausted("the commands under way take the space that is left".into()));
+                let left = allowance.budget;
+                return Err(ReplyErr::Exhausted(format!("the commands under way take the {left} bytes that are left")));
             }
             is_first_measurement = false;
         }

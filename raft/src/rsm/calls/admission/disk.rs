@@ -11,7 +11,7 @@ use crate::rsm::space::budget::{InFlight, Share};
 use crate::rsm::space::policy::COMMAND_OVERHEAD_BYTES;
 use crate::rsm::state::footprints::Growth;
 use crate::rsm::state::limits::method_of;
-use crate::rsm::{TIMERS_MAX, deadline, deadline_within};
+use crate::rsm::{TIMERS_MAX, WAIT_MAX, deadline, deadline_within};
 use crate::services::rsm::ReplyErr;
 
 /// How long a command waits for space that is about to become free.
@@ -62,7 +62,11 @@ impl Admission {
     /// `give_up_at`, and at once for a batch that could never fit, whose commands then come alone.
     async fn wait_for_changed_rows(&self, count: usize, give_up_at: Instant) -> Result<(), ReplyErr> {
         let tables = &self.handles.tables;
-        let refusal = || ReplyErr::Exhausted("too many changed rows wait for the disk".into());
+        let refusal = || {
+            ReplyErr::Exhausted(format!(
+                "too many changed rows wait for the disk, and a command waits at most {WAIT_MAX:?}"
+            ))
+        };
         if count > tables.in_flight_max() || Instant::now() >= give_up_at {
             return Err(refusal());
         }
