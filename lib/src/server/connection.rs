@@ -46,6 +46,7 @@ use self::intake::Intake;
 use super::admission::access::LocalAddress;
 use super::admission::limits::Limits;
 use super::admission::source::RequestSource;
+use super::pace;
 use super::protocols::router;
 use super::sockets::listener::ConnectionInfo;
 use super::sockets::socket::Socket;
@@ -83,6 +84,20 @@ impl ConnectionContext {
 /// Serves a connection until it closes. The WebSocket of a peer moves to the runtime `for_peers`, where its messages
 /// do not wait behind the calls of clients.
 pub(super) async fn serve_connection<S>(
+    socket: Socket<S>,
+    info: ConnectionInfo,
+    open: OpenConnection,
+    state: ServerState,
+    for_peers: Option<Handle>,
+) where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
+    let connection = Arc::clone(&open.connection);
+    // Even what is only read and refused takes time, so the whole task is paced.
+    pace::run(|| connection.is_peer(), pin!(serve(socket, info, open, state, for_peers))).await;
+}
+
+async fn serve<S>(
     mut socket: Socket<S>,
     info: ConnectionInfo,
     open: OpenConnection,

@@ -5,6 +5,9 @@
 //! So once the calls and streams of a thread have worked for a *turn*, all of them pause until the runtime has looked
 //! at its sockets and timers, and has run the tasks that were ready.
 //!
+//! Each task that works for callers is paced as a whole, by [`run`]. Loops that do much in one poll also ask by
+//! themselves.
+//!
 //! A runtime with several threads needs none of this, since its tasks can move.
 
 use std::cell::{Cell, RefCell};
@@ -112,9 +115,9 @@ fn add(work: Duration) {
 
 /// Runs `future` as counted work, which pauses with its thread. The work for a peer is exempt: the pauses are for it.
 #[inline]
-pub(super) fn run<F: Future>(is_peer: bool, mut future: Pin<&mut F>) -> impl Future<Output = F::Output> {
+pub(super) fn run<F: Future>(is_peer: impl Fn() -> bool, mut future: Pin<&mut F>) -> impl Future<Output = F::Output> {
     poll_fn(move |context| {
-        if is_peer {
+        if is_peer() {
             return future.as_mut().poll(context);
         }
         ready!(poll_turn(context));

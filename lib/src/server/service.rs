@@ -5,6 +5,7 @@ mod router;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fmt;
+use std::pin::pin;
 use std::task::{Context, Poll};
 
 use axum::body::Body;
@@ -17,8 +18,9 @@ use tower_service::Service;
 pub use self::router::RouterConfig;
 use super::admission::access::LocalAddress;
 use super::admission::source::RequestSource;
-use super::protocols;
 use super::state::ServerState;
+use super::{pace, protocols};
+use crate::call::PEER;
 
 /// An [`HttpServer`](crate::HttpServer) in an application that owns the connections. [`HttpService::router`] mounts it
 /// in axum. It is also a `tower::Service`, which answers every path and every protocol.
@@ -122,7 +124,8 @@ where
 /// Answers a request on a connection of the application.
 async fn respond(state: &ServerState, request: Request<Body>) -> Response<Body> {
     let source = RequestSource { address: LocalAddress::Unknown, connection: None, extensions: None };
-    protocols::router::respond(state, source, request).await
+    let is_peer = request.headers().contains_key(&PEER);
+    pace::run(|| is_peer, pin!(protocols::router::respond(state, source, request))).await
 }
 
 impl fmt::Debug for HttpService {

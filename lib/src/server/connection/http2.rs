@@ -3,6 +3,7 @@
 //! hyper is not in between, because it opens the window for whatever it takes from h2: see `inbox.rs`.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
@@ -120,10 +121,7 @@ async fn try_serve(
     let mut is_shutting_down = false;
     loop {
         // `requests.poll` does the work. `flush` then wakes the handlers that wait for their headers to be written.
-        let serving = poll_fn(|task| {
-            ready!(pace::poll_turn(task));
-            pace::count(|| connection.queued_headers.flush(task, |task| requests.poll(&mut http, task)))
-        });
+        let serving = poll_fn(|task| connection.queued_headers.flush(task, |task| requests.poll(&mut http, task)));
         tokio::select! {
             biased;
             request = connection.close_requested() => match request {
@@ -240,6 +238,7 @@ impl Requests {
             body_in_use = Some(in_use);
         }
         let limit = header_bytes(context.state.limits());
+        let is_peer = context.connection.is_peer();
         let is_head = head.method == Method::HEAD;
         // The future is boxed because it is large, and tokio moves the future of a task several times.
         let response = Box::pin(async move {
@@ -254,7 +253,8 @@ impl Requests {
             // The rest of the request's body is discarded only after the response is complete.
             let _body_in_use = body_in_use;
             let mut responder = Responder::new(sender, is_head);
-            if let Err(error) = responder.send(response, |body| WatchedBody::new(body, pending_writes, held)).await {
+            let sending = pin!(responder.send(response, |body| WatchedBody::new(body, pending_writes, held)));
+            if let Err(error) = pace::run(|| is_peer, sending).await {
                 tracing::debug!(%error, "a response was not sent");
             }
         });

@@ -3,7 +3,6 @@
 //! The futures of all but a single call are boxed, because each request would otherwise copy room for them.
 
 use std::borrow::Cow;
-use std::pin::pin;
 use std::sync::Arc;
 
 use axum::body::{Body, HttpBody as _};
@@ -33,29 +32,19 @@ use crate::log::Excerpt;
 use crate::server::admission::access;
 use crate::server::admission::content;
 use crate::server::admission::source::RequestSource;
-use crate::server::pace;
 use crate::server::response::{Rejection, add_headers, add_headers_and_trailers, error_json, json};
 use crate::server::state::ServerState;
 use crate::stream::StreamSlot;
 
-/// Answers a request. All of that work is paced, from expanding the body to compressing the reply.
+/// Answers a request.
 pub(in crate::server) async fn respond(
     state: &ServerState,
     source: RequestSource<'_>,
     request: Request<Body>,
 ) -> Response<Body> {
-    let is_peer = find_header(request.headers(), &PEER).is_some();
-    pace::run(is_peer, pin!(answer(state, source, request, is_peer))).await
-}
-
-async fn answer(
-    state: &ServerState,
-    source: RequestSource<'_>,
-    request: Request<Body>,
-    is_peer: bool,
-) -> Response<Body> {
     state.on_request();
     let (head, body) = request.into_parts();
+    let is_peer = find_header(&head.headers, &PEER).is_some();
     let grpc = GrpcRequest::recognize(state, &head);
     // This checks the host and the origin, against calls from foreign web pages, and yields the CORS headers for the
     // response. Native gRPC, unlike gRPC-Web and Connect, is only checked if it may come from a browser.

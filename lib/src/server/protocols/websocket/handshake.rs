@@ -79,7 +79,7 @@ pub(in crate::server) fn upgrade(
     let connection = source.connection.map(Arc::downgrade);
     let session: BoxFuture<'static, ()> = Box::pin(async move {
         match upgraded.await {
-            Ok(socket) => pace::run(is_peer, pin!(serve(state, context, socket, connection, is_stub))).await,
+            Ok(socket) => serve(state, context, socket, connection, is_stub).await,
             Err(error) => tracing::debug!(%error, "a connection did not become a WebSocket"),
         }
     });
@@ -88,7 +88,7 @@ pub(in crate::server) fn upgrade(
         connection.continue_with(session);
     } else {
         // An application owns the connection.
-        tokio::spawn(session.in_current_span());
+        tokio::spawn(async move { pace::run(|| is_peer, pin!(session)).await }.in_current_span());
     }
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
