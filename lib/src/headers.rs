@@ -9,6 +9,13 @@ pub fn find_header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a 
     if headers.keys().any(|own| own == name) { headers.get(name) } else { None }
 }
 
+/// As [`HeaderMap::get_all`], and cheaper for the same reason.
+#[cfg(feature = "server")]
+#[inline]
+pub(crate) fn header_values<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a HeaderValue> {
+    headers.keys().any(|own| own == name).then(|| headers.get_all(name)).into_iter().flatten()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

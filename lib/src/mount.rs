@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use foldhash::fast::FixedState;
 use futures_util::future::BoxFuture;
 use traitwire_schema::{MethodDescriptor, ServiceDescriptor};
 
@@ -58,7 +59,7 @@ use crate::error::{RpcError, RpcResult};
 /// ```
 #[derive(Default)]
 pub struct Services {
-    methods: HashMap<&'static str, (Arc<dyn Server>, &'static MethodDescriptor)>,
+    methods: HashMap<&'static str, (Arc<dyn Server>, &'static MethodDescriptor), FixedState>,
     services: Vec<&'static ServiceDescriptor>,
     prefixes: Vec<(String, Arc<dyn Server>)>,
     fallback: Option<Arc<dyn Server>>,

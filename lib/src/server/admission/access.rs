@@ -16,6 +16,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Ver
 
 use super::address::{AllowedHost, AllowedOrigin, Authority};
 use crate::error::{Code, RpcError};
+use crate::headers::header_values;
 use crate::log::Excerpt;
 use crate::server::response::Rejection;
 
@@ -159,7 +160,7 @@ impl Access {
     ) -> Result<CorsHeaders, Rejection> {
         // If any origin is allowed, responses depend on `Origin`, and caches must be told so with `Vary`.
         let varies = !self.origins.is_empty();
-        let mut origins = head.headers.get_all(header::ORIGIN).iter();
+        let mut origins = header_values(&head.headers, &header::ORIGIN);
         let Some(origin) = origins.next() else {
             // Without `Origin`, only `Sec-Fetch-Site` can reveal that another page has made the request.
             check_fetch_metadata(head)?;
@@ -238,7 +239,7 @@ fn hosts(head: &Parts) -> Result<[Option<&str>; 2], Rejection> {
 /// welcome.
 fn check_fetch_metadata(head: &Parts) -> Result<(), Rejection> {
     let has_any = |name: &HeaderName, words: &[&str]| {
-        let values = head.headers.get_all(name).iter();
+        let values = header_values(&head.headers, name);
         values.filter_map(|value| value.to_str().ok()).any(|value| words.contains(&value.trim()))
     };
     let is_navigation =

@@ -13,7 +13,7 @@ use traitwire_schema::text::utf8_mark_bytes;
 
 use crate::call::{TIMEOUT_MS, deadline_after};
 use crate::error::{RpcError, RpcResult};
-use crate::headers::find_header;
+use crate::headers::{find_header, header_values};
 use crate::log::Excerpt;
 use crate::server::response::Rejection;
 
@@ -119,7 +119,7 @@ pub(in crate::server) fn media_type(text: &str) -> String {
 
 /// The items of a comma-separated list in a header.
 pub(in crate::server) fn list_items<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> {
-    headers.get_all(name).iter().flat_map(|value| value.to_str().unwrap_or("\u{fffd}").split(',')).map(str::trim)
+    header_values(headers, name).flat_map(|value| value.to_str().unwrap_or("\u{fffd}").split(',')).map(str::trim)
 }
 
 /// Whether a body of this content type may be plain JSON in UTF-8.

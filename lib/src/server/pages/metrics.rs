@@ -11,6 +11,7 @@ use std::time::Instant;
 
 use axum::body::Body;
 use bytes::Bytes;
+use foldhash::fast::FixedState;
 use http::{HeaderMap, HeaderValue, Response, header};
 use prometheus_client::encoding::text::encode;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet};
@@ -42,7 +43,7 @@ const OTHER: &str = "other";
 pub(in crate::server) struct Metrics {
     registry: Registry,
     /// The metrics of each method, by its wire name.
-    methods: HashMap<&'static str, Arc<MethodMetrics>>,
+    methods: HashMap<&'static str, Arc<MethodMetrics>, FixedState>,
     other: Arc<MethodMetrics>,
     connections: Gauge,
     streams: Gauge,
@@ -89,7 +90,7 @@ impl Metrics {
                 handled: handled.clone(),
             })
         };
-        let mut methods = HashMap::new();
+        let mut methods = HashMap::default();
         for service in services {
             for method in service.methods {
                 methods.insert(method.name, metrics_of(service.name, method.name));
