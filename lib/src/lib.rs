@@ -197,9 +197,6 @@ pub use prometheus_client;
 pub use reply_metadata::ReplyMetadata;
 pub use retry::Retry;
 pub use rpc::{RpcClient, RpcClientBuilder, Server};
-#[cfg(feature = "server")]
-#[doc(hidden)]
-pub use server::HeldDescriptors;
 #[cfg(feature = "metrics")]
 pub use server::Reading;
 #[cfg(feature = "server")]
@@ -207,6 +204,9 @@ pub use server::{
     AllowedHost, AllowedOrigin, ClientCertificate, ConnectionInfo, HttpServer, HttpService, InvalidAddress, Limits,
     Listener, Probe, RouterConfig, raise_descriptor_limit, serve,
 };
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub use server::{HeldDescriptors, count_toward_pause};
 pub use stream::RpcStream;
 #[cfg(feature = "tls")]
 #[doc(hidden)]

@@ -43,6 +43,7 @@ mod state;
 pub use self::http::{HttpServer, serve};
 pub use admission::address::{AllowedHost, AllowedOrigin, InvalidAddress};
 pub use admission::limits::Limits;
+pub use pace::count as count_toward_pause;
 pub use pages::health::Probe;
 #[cfg(feature = "metrics")]
 pub use pages::metrics::Reading;

@@ -99,7 +99,7 @@ pub(super) fn turn() -> impl Future<Output = ()> {
 /// Runs `work`, and counts its time toward the turn of this thread. Parts of it that count by themselves thus count
 /// twice, which only shortens the turn.
 #[inline]
-pub(super) fn count<T>(work: impl FnOnce() -> T) -> T {
+pub fn count<T>(work: impl FnOnce() -> T) -> T {
     let began = Instant::now();
     let result = work();
     add(Instant::now() - began);

@@ -323,7 +323,8 @@ impl Applier {
             let ready_count = self.wait_for_rows(next, &entries[done..]).await.min(TURN_ENTRIES);
             let unprepared = entries[done..done + ready_count].iter().skip(prepared.len());
             prepared.extend(unprepared.map(PreparedEntry::new));
-            let entry_count = self.take_turn(next, &prepared[..ready_count])?;
+            // After a long command, the heartbeat must come before the streams that it has woken.
+            let entry_count = traitwire::count_toward_pause(|| self.take_turn(next, &prepared[..ready_count]))?;
             prepared.drain(..entry_count);
             done += entry_count;
             self.persist_progress();
