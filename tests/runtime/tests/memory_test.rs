@@ -217,3 +217,37 @@ async fn a_long_batch_is_refused_as_a_whole_while_errors_pile_up_unread() {
     }
     panic!("the server holds the errors of {} batches", unread.len());
 }
+
+#[tokio::test]
+async fn long_headers_are_refused_while_others_keep_their_room() {
+    let (address, client) = start(Limits::default().connection_bytes(40_000)).await;
+    let cookie = "c".repeat(10_000);
+    let head = format!(
+        "POST /take HTTP/1.1\r\nhost: localhost\r\ncookie: {cookie}\r\n\
+         expect: 100-continue\r\ncontent-length: 2\r\n\r\n"
+    );
+    let begin = async || {
+        let mut socket = TcpStream::connect(address).await.unwrap();
+        socket.write_all(head.as_bytes()).await.unwrap();
+        let mut status = [0; 12];
+        soon(socket.read_exact(&mut status)).await.unwrap();
+        (socket, String::from_utf8_lossy(&status).into_owned())
+    };
+    let rest = async |mut socket: TcpStream| {
+        let mut text = String::new();
+        soon(socket.read_to_string(&mut text)).await.unwrap();
+        text
+    };
+
+    let (mut admitted, status) = begin().await;
+    assert_eq!(status, "HTTP/1.1 100");
+    let (refused, status) = begin().await;
+    assert_eq!(status, "HTTP/1.1 429");
+    assert!(rest(refused).await.contains("40000 bytes"));
+    let long_body = json!({ "texts": ["t".repeat(100_000)] });
+    assert_eq!(client.try_call::<_, ()>("take", &long_body).await, Ok(()), "a body needs no room for its buffer");
+
+    admitted.write_all(b"{}").await.unwrap();
+    assert!(rest(admitted).await.contains("HTTP/1.1 200"), "it closes, and so returns its room");
+    assert_eq!(begin().await.1, "HTTP/1.1 100");
+}

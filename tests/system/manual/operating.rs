@@ -233,6 +233,7 @@ fn the_limits_on_their_page_are_those_of_the_program() {
         ("what open streams keep", mebibytes(limits.total_stream_bytes)),
         ("unread replies", mebibytes(limits.unread_reply_bytes)),
         ("open HTTP/2 requests", mebibytes(limits.http2_request_bytes)),
+        ("the buffers of connections", mebibytes(limits.connection_bytes)),
         ("the log in memory", mebibytes(traitwire_raft_core::core::LOG_CACHE_BYTES)),
     ] {
         let line = by_memory.lines().find(|line| line.starts_with(&format!("| {row} |")));

@@ -165,6 +165,34 @@ impl Frames {
 }
 
 #[tokio::test]
+async fn a_connection_without_room_is_told_the_limit() {
+    let server = Running::start(Limits::default().connection_bytes(40_000)).await;
+    let mut admitted = Frames::connect(&server).await;
+    admitted.send(&head_frame(1, "lab.v1.Lab/Double")).await;
+    admitted.expect_alive().await;
+    let mut refused = Frames::connect(&server).await;
+    refused.expect(SETTINGS, 0).await;
+    let mut go_away = Vec::new();
+    soon(refused.socket.read_to_end(&mut go_away)).await.unwrap();
+    assert_eq!((go_away[3], &go_away[9..13]), (GO_AWAY, &[0; 4][..]), "no stream was executed");
+    assert!(String::from_utf8_lossy(&go_away).contains("40000 bytes"));
+    admitted.expect_alive().await;
+}
+
+#[tokio::test]
+async fn a_burst_without_room_is_refused_unexecuted_and_frees_its_connection() {
+    let server = Running::start(Limits::default().connection_bytes(100_000)).await;
+    let mut frames = Frames::connect(&server).await;
+    let streams = (1..).step_by(2).take(64);
+    frames.send(&streams.clone().flat_map(|stream| head_frame(stream, "lab.v1.Lab/Double")).collect::<Vec<_>>()).await;
+    for stream in streams {
+        assert_eq!(frames.expect(RESET, stream).await, u32::from(h2::Reason::REFUSED_STREAM).to_be_bytes());
+    }
+    soon(frames.socket.read_to_end(&mut Vec::new())).await.unwrap();
+    assert_eq!(server.connect().await.call("Fill", &[], number(1)).await.status(), "0");
+}
+
+#[tokio::test]
 async fn bodies_that_follow_their_refusals_leave_the_connection_alive() {
     let server = Running::start(Limits::default().http2_streams(16)).await;
     let mut frames = Frames::connect(&server).await;

@@ -258,9 +258,9 @@ impl Caller {
     async fn send_bursts(&self) -> Verdict {
         let bursts = join_all((0..self.megabytes).map(|_| wire::send_burst(self.node))).await;
         let has = |expected| bursts.iter().flatten().any(|(burst, _)| *burst == expected);
-        match (has(Burst::Answered), has(Burst::Refused)) {
+        match (has(Burst::Kept), has(Burst::Closed)) {
             (true, true) => Ok(()),
-            (false, _) => Err("no burst was answered".to_owned()),
+            (false, _) => Err("no connection has outlived its burst".to_owned()),
             (true, false) => Err("no burst has met the limit of the buffers of connections".to_owned()),
         }
     }

@@ -20,6 +20,9 @@ use crate::common::{random, seed};
 
 const GOOD_CALL_PAUSE: Duration = Duration::from_millis(100);
 
+/// How long all acts play at once.
+const ALL_ACTS_TIME: Duration = Duration::from_secs(30);
+
 /// Starts one node with `mebibytes` of memory.
 async fn start(service: Service, mebibytes: u64, options: &[&str]) -> (Machines, Caller) {
     // The usual soft limit is 1,024 open files.
@@ -104,7 +107,8 @@ async fn a_full_store_outlives_all_acts_at_once() {
         }));
         // The acts take each other's room, so their own expectations do not hold.
         let acts = join_all(ACTS.map(async |act| caller.clone().play(act).await));
-        within(3 * BURST_PATIENCE, "all acts", async { tokio::join!(acts, writers) }).await;
+        // Some of them also wait for each other, so they are cut off.
+        let _ = tokio::time::timeout(ALL_ACTS_TIME, async { tokio::join!(acts, writers) }).await;
         assert_all_run(&mut machines);
         assert_eq!(Service::Store.good_call().call(node, Json::Post).await, Outcome::Done);
     }

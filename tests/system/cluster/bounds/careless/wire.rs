@@ -154,18 +154,17 @@ async fn grpc(node: SocketAddr, path: &str, body: Vec<u8>) -> anyhow::Result<Str
     Ok(format!("{:?} {:?}", head.headers, body.trailers().await?))
 }
 
-/// What the node has first said to a burst.
+/// What has become of the connection of a burst.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Burst {
-    Answered,
-    Refused,
+    Kept,
+    Closed,
 }
 
-/// Sends a thousand requests of HTTP/2 for a page that does not exist, in one write. The connection stays open.
+/// Sends a thousand requests of HTTP/2 for a page that does not exist, in one write.
 pub(super) async fn send_burst(node: SocketAddr) -> io::Result<(Burst, TcpStream)> {
     const HEADERS: u8 = 1;
-    const RESET: u8 = 3;
-    const GO_AWAY: u8 = 7;
+    const PING: u8 = 6;
     let mut frames = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec();
     for stream in (1_u32..).step_by(2).take(1_000) {
         // The whole request is three entries of the static table: `GET`, `http` and `/index.html`.
@@ -173,15 +172,25 @@ pub(super) async fn send_burst(node: SocketAddr) -> io::Result<(Burst, TcpStream
     }
     let mut socket = connect(node).await?;
     socket.write_all(&frames).await?;
+    let answers_ping = async {
+        // The node has read the burst by the time that it answers or refuses its first request.
+        read_frames_until(&mut socket, |_, stream| stream != 0).await?;
+        socket.write_all(&[&[0, 0, 8, PING][..], &[0; 13]].concat()).await?;
+        read_frames_until(&mut socket, |kind, _| kind == PING).await
+    };
+    let burst = if answers_ping.await.is_ok() { Burst::Kept } else { Burst::Closed };
+    Ok((burst, socket))
+}
+
+/// Reads frames of HTTP/2 until the type and the stream of one are wanted.
+async fn read_frames_until(socket: &mut TcpStream, is_wanted: impl Fn(u8, u32) -> bool) -> io::Result<()> {
     loop {
         let mut head = [0; 9];
         socket.read_exact(&mut head).await?;
-        let [_, high, low, kind, ..] = head;
+        let [_, high, low, kind, _, stream @ ..] = head;
         socket.read_exact(&mut vec![0; u16::from_be_bytes([high, low]).into()]).await?;
-        match kind {
-            HEADERS => return Ok((Burst::Answered, socket)),
-            RESET | GO_AWAY => return Ok((Burst::Refused, socket)),
-            _ => {}
+        if is_wanted(kind, u32::from_be_bytes(stream)) {
+            return Ok(());
         }
     }
 }
