@@ -29,6 +29,8 @@ pub(crate) struct Memory {
     /// Large messages on WebSockets that are still arriving. They are apart from the bodies, so that a message can
     /// arrive while those are full, and each of its calls gets the refusal under its own id.
     pub(crate) arriving_messages: Arc<Budget>,
+    /// What batches take beside their text. A short text can have thousands of elements.
+    pub(crate) batches: Arc<Budget>,
     /// What arguments take beside their text once they are decoded.
     pub(crate) decoded: Arc<Budget>,
     /// The most that one message may take of `decoded`.

@@ -15,6 +15,12 @@ const SMALL_BYTES: usize = 64 << 10;
 /// part of the budget. So one message of any size still passes, and can free memory.
 const SHORTAGE_PART: usize = 8;
 
+/// The same for a small reservation. Thousands of connections can make one each.
+const SHORTAGE_PART_FOR_SMALL: usize = 4;
+
+/// A shortage does not affect reservations of up to this size, so that ordinary calls go on.
+const TINY_BYTES: usize = 4 << 10;
+
 /// Says whether the process is short of memory. It may take some microseconds.
 pub(crate) type Shortage = fn() -> bool;
 
@@ -36,6 +42,7 @@ pub(crate) fn without_spare_room(mut message: Vec<u8>) -> Vec<u8> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Holding {
     Bodies,
+    Batches,
     DecodedArguments,
     Streams,
     Replies,
@@ -57,6 +64,7 @@ impl From<NoRoom> for RpcError {
     fn from(NoRoom { holding, limit, is_share }: NoRoom) -> Self {
         let what = match holding {
             Holding::Bodies => "request bodies",
+            Holding::Batches => "the calls of batches",
             Holding::DecodedArguments => "decoded arguments",
             Holding::Streams => "arguments and items of open streams",
             Holding::Replies => "unread replies",
@@ -131,14 +139,14 @@ impl Budget {
 
     /// Whether the part that large reservations may use is used up, here or in the whole.
     pub(crate) fn is_full(&self) -> bool {
-        let is_full = self.used() >= self.limit_for_large() || self.is_short_at(self.used());
+        let is_full = self.used() >= self.limit_for_large() || self.is_short_at(self.used(), SHORTAGE_PART);
         is_full || self.whole.as_ref().is_some_and(|whole| whole.is_full())
     }
 
     /// Whether less than half of the part for large reservations is used, so that room may go to what is only useful.
     pub(crate) fn is_ample(&self) -> bool {
         let doubled = self.used().saturating_mul(2);
-        let is_ample = doubled < self.limit_for_large() && !self.is_short_at(doubled);
+        let is_ample = doubled < self.limit_for_large() && !self.is_short_at(doubled, SHORTAGE_PART);
         is_ample && self.whole.as_ref().is_none_or(|whole| whole.is_ample())
     }
 
@@ -151,9 +159,9 @@ impl Budget {
         self.whole.as_ref().map_or(Ok(()), |whole| whole.check_uncrowded())
     }
 
-    /// Whether a shortage leaves no room for a large reservation, if the others have `used_bytes`.
-    fn is_short_at(&self, used_bytes: usize) -> bool {
-        used_bytes > self.limit / SHORTAGE_PART && self.shortage.is_some_and(|is_short| is_short())
+    /// Whether a shortage leaves no room for a reservation, because the others have more than `part` of the budget.
+    fn is_short_at(&self, used_bytes: usize, part: usize) -> bool {
+        used_bytes > self.limit / part && self.shortage.is_some_and(|is_short| is_short())
     }
 
     /// Whether unchecked reservations have taken more than the limit, here or in the whole.
@@ -201,8 +209,9 @@ impl Budget {
     /// Takes `bytes` for a reservation that then has `total_bytes`. Takes nothing unless there is room both in this
     /// budget and in the one that it is a share of.
     fn take(&self, bytes: usize, total_bytes: usize) -> Result<(), NoRoom> {
-        if total_bytes > SMALL_BYTES && self.is_short_at(self.used().saturating_sub(total_bytes - bytes)) {
-            return Err(NoRoom { limit: self.limit / SHORTAGE_PART, ..self.no_room() });
+        let part = if total_bytes <= SMALL_BYTES { SHORTAGE_PART_FOR_SMALL } else { SHORTAGE_PART };
+        if total_bytes > TINY_BYTES && self.is_short_at(self.used().saturating_sub(total_bytes - bytes), part) {
+            return Err(NoRoom { limit: self.limit / part, ..self.no_room() });
         }
         // Large reservations must leave a quarter of the budget free, so that they never lock out small ones.
         let room = if total_bytes <= SMALL_BYTES { self.limit } else { self.limit_for_large() };
@@ -333,6 +342,14 @@ mod tests {
             assert_eq!(share.is_full(), is_short());
             assert!(share.reserve(SMALL_BYTES).is_ok());
         }
+    }
+
+    #[test]
+    fn a_shortage_leaves_a_quarter_to_small_messages_and_all_to_tiny_ones() {
+        let budget = Budget::shrinking(Holding::Bodies, 1 << 20, Some(|| true));
+        let small: Vec<_> = std::iter::from_fn(|| budget.reserve(SMALL_BYTES).ok()).collect();
+        let tiny: Vec<_> = std::iter::from_fn(|| budget.reserve(TINY_BYTES).ok()).collect();
+        assert_eq!((small.len(), tiny.len()), (5, 176));
     }
 
     #[test]

@@ -42,7 +42,8 @@ settings! {
         /// Bytes of a refused body that are read and discarded. Many clients only read a response after they have sent
         /// the whole request, and would see a broken connection instead of the error. 64 MiB.
         discarded_body_bytes: usize = 64 << 20,
-        /// Calls in one JSON-RPC batch. 4,096.
+        /// Calls in one JSON-RPC batch. All batches together may have one for each KiB of `total_body_bytes`, and at
+        /// least 16,384. 4,096.
         batch_calls: usize = 4_096,
         /// Bytes of a JSON-RPC id. 1 KiB.
         id_bytes: usize = 1 << 10,

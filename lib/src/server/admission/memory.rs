@@ -8,6 +8,12 @@ use crate::memory::{Budget, Holding, Memory, Shortage};
 /// Messages that are still arriving on WebSockets may take this part of the room for bodies: by default 16 MiB.
 const ARRIVING_PART: usize = 4;
 
+/// Batches may take this part of the room for bodies once more: by default 32 MiB, or about 65,000 calls.
+const BATCHES_PART: usize = 2;
+
+/// A server that accepts only small bodies still gets many calls from clients that send them in batches.
+const BATCHES_BYTES_MIN: usize = 8 << 20;
+
 /// A budget keeps its last quarter for small reservations. With twice the size of the largest thing that it must hold,
 /// that one still fits into the rest, and a second one can begin.
 fn room_for(total_bytes: usize, largest_bytes: usize) -> usize {
@@ -38,6 +44,7 @@ impl Memory {
             connections: budget(Holding::Connections, limits.connection_bytes),
             bodies: budget(Holding::Bodies, room_for(total_body_bytes, limits.body_bytes)),
             arriving_messages: budget(Holding::Bodies, arriving_bytes),
+            batches: budget(Holding::Batches, BATCHES_BYTES_MIN.max(total_body_bytes / BATCHES_PART)),
             decoded: budget(Holding::DecodedArguments, room_for(0, limits.decoded_bytes)),
             decoded_bytes_max: limits.decoded_bytes,
             streams: budget(Holding::Streams, limits.total_stream_bytes),
@@ -55,6 +62,7 @@ impl Memory {
             connections: share(&self.connections, 0),
             bodies: share(&self.bodies, limits.body_bytes),
             arriving_messages: share(&self.arriving_messages, limits.body_bytes),
+            batches: share(&self.batches, 0),
             // This budget holds only two of the largest messages, which one address may send too.
             decoded: Arc::clone(&self.decoded),
             decoded_bytes_max: self.decoded_bytes_max,

@@ -31,8 +31,9 @@ use self::requests::{
     BatchItem, RequestContext, RunningCall, StreamReplies, empty_batch, items, single_item, start, text, texts,
 };
 use self::turns::Turns;
-use crate::error::RpcError;
+use crate::error::{RpcError, RpcResult};
 use crate::jsonrpc::{self, ErrorObject, Request, RequestId, is_array};
+use crate::memory::Reservation;
 use crate::server::state::ServerState;
 
 /// How long the headers of a streamed response wait for the first reply. Sent alone, they would be one more packet; but
@@ -60,6 +61,11 @@ const SLOW_AFTER_CAREFUL: Duration = Duration::from_millis(100);
 /// A batch of more calls is long.
 const SHORT_BATCH_CALLS: usize = 32;
 
+/// What a batch takes for its task, and for each element: its place in the queue, or the error that answers it. An
+/// element can have two bytes of text, and small errors are sent whether or not they have room.
+const BATCH_BYTES: usize = 2 << 10;
+const ELEMENT_BYTES: usize = 512;
+
 /// Starts a batch on a task of its own. The receiver gets all replies as one message after the last call has ended. If
 /// `refusal` is set, all calls fail with that error. Fails if the body is not a valid batch.
 pub(super) fn gather(
@@ -73,8 +79,9 @@ pub(super) fn gather(
     if items.is_empty() {
         return Err(empty_batch());
     }
-    check_room(state, &context, items.len())?;
-    let mut batch = Batch::new(state, context, items.len());
+    // A body that has found no room is kept all the same, until its calls have been refused.
+    let uncounted_bytes = if refusal.is_some() { body.len() } else { 0 };
+    let mut batch = Batch::admit(state, context, items.len(), uncounted_bytes)?;
     // The caller can read nothing before the last call has ended, so calls must not wait for that.
     batch.max_unread = usize::MAX;
     batch.queue = slices(body, &items);
@@ -123,8 +130,7 @@ async fn answer_batch(state: &ServerState, body: &Bytes, context: RequestContext
     let text = text(body)?;
     let mut items = items(text, max_calls)?;
     let count = items.left();
-    check_room(state, &context, count)?;
-    let mut batch = Batch::new(state, context, count);
+    let mut batch = Batch::admit(state, context, count, 0)?;
     let mut owes_reply = false;
     while items.left() > 0 {
         if !batch.may_start() {
@@ -171,14 +177,6 @@ async fn answer_batch(state: &ServerState, body: &Bytes, context: RequestContext
     Ok(Answer::Streamed(Body::from_stream(chunks)))
 }
 
-/// Refuses a long batch of a client as a whole if not even the errors of its calls would find room.
-fn check_room(state: &ServerState, context: &RequestContext, calls: usize) -> Result<(), ErrorObject> {
-    if calls > SHORT_BATCH_CALLS && !context.is_peer {
-        state.check_room_for_batch()?;
-    }
-    Ok(())
-}
-
 /// The elements of a batch as parts of its body.
 fn slices(body: &Bytes, items: &[&RawValue]) -> VecDeque<Bytes> {
     items.iter().map(|item| body.slice_ref(item.get().as_bytes())).collect()
@@ -204,13 +202,21 @@ struct Batch {
     max_unread: usize,
     replies: ReplyWriter,
     turns: Turns,
+    _room: Reservation,
 }
 
 impl Batch {
-    fn new(state: &ServerState, mut context: RequestContext, calls: usize) -> Self {
+    /// Refuses the batch as a whole if there is no room for its elements and `more_bytes`. A long one of a client is
+    /// also refused if not even the errors of its calls would find room.
+    fn admit(state: &ServerState, mut context: RequestContext, calls: usize, more_bytes: usize) -> RpcResult<Self> {
+        if calls > SHORT_BATCH_CALLS && !context.is_peer {
+            state.check_room_for_batch()?;
+        }
+        let budget = &state.memory(context.is_peer).batches;
+        let room = budget.reserve(budget.counted_size(BATCH_BYTES + calls * ELEMENT_BYTES + more_bytes))?;
         // The headers of the HTTP request then cover several calls, and not one of them alone.
         context.shares_headers |= calls > 1;
-        Self {
+        Ok(Self {
             state: state.clone(),
             turns: Turns::new(state, &context),
             context,
@@ -222,7 +228,8 @@ impl Batch {
             proven: 0,
             max_unread: UNREAD_BYTES_MAX,
             replies: ReplyWriter::for_batch(state),
-        }
+            _room: room,
+        })
     }
 
     /// Whether another call may start: the unread replies, and those expected from fresh calls, must leave room. A call

@@ -42,9 +42,11 @@ pub(super) enum Act {
     LongHeads,
     /// Connections of HTTP/2 that send a thousand small requests at once, and stay open.
     Bursts,
+    /// WebSockets that send short batches of thousands of mistakes, and do not read the errors.
+    JunkBatches,
 }
 
-pub(super) const ACTS: [Act; 11] = [
+pub(super) const ACTS: [Act; 12] = [
     Act::Shapes,
     Act::PaddedGzip,
     Act::LongAnswer,
@@ -56,6 +58,7 @@ pub(super) const ACTS: [Act; 11] = [
     Act::IdleSockets,
     Act::LongHeads,
     Act::Bursts,
+    Act::JunkBatches,
 ];
 
 pub(super) type Verdict = Result<(), String>;
@@ -83,6 +86,7 @@ impl Caller {
             Act::IdleSockets => self.leave_sockets_idle().await,
             Act::LongHeads => self.send_long_heads().await,
             Act::Bursts => self.send_bursts().await,
+            Act::JunkBatches => self.send_junk_batches().await,
         }
     }
 
@@ -241,7 +245,7 @@ impl Caller {
         let cookie = format!("cookie: {}\r\n", "c".repeat(30_000));
         let announce = || wire::announce_body(self.node, method, &cookie, arguments.len());
         // Each connection keeps its head until the body has come.
-        let sockets: Vec<_> = stream::iter(0..3 * self.megabytes).then(|_| announce()).collect().await;
+        let sockets: Vec<_> = stream::iter(0..3 * self.megabytes / 2).then(|_| announce()).collect().await;
         let mut outcomes = Vec::new();
         for socket in sockets.into_iter().rev() {
             let answer = async {
@@ -253,6 +257,20 @@ impl Caller {
             outcomes.push(Outcome::of(answer.await));
         }
         judge_excess(&outcomes, "buffers of connections")
+    }
+
+    async fn send_junk_batches(&self) -> Verdict {
+        let batch = format!("[{}]", ["{}"; 4_000].join(","));
+        let opening = stream::iter(0..self.megabytes).then(|_| wire::announce_frame(self.node, batch.len()));
+        let sockets: Vec<_> = opening.collect().await;
+        let answers = sockets.into_iter().map(async |socket| {
+            let mut socket = socket?;
+            socket.write_all(batch.as_bytes()).await?;
+            Ok((wire::read_until(&mut socket, |text| text.contains('}')).await?, socket))
+        });
+        let (texts, _open): (Vec<_>, Vec<_>) =
+            join_all(answers).await.into_iter().flat_map(|answer: std::io::Result<_>| answer).unzip();
+        require_refusal(&texts.into_iter().map(|text| Outcome::of(Ok(text))).collect::<Vec<_>>(), "calls of batches")
     }
 
     async fn send_bursts(&self) -> Verdict {

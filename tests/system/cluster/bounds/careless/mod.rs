@@ -120,6 +120,7 @@ async fn a_node_that_forgets_a_budget_is_found() {
     for (budget, act) in [
         ("bodies", Act::UnfinishedBodies),
         ("bodies", Act::UnfinishedFrames),
+        ("bodies", Act::JunkBatches),
         ("connections", Act::LongHeads),
         ("connections", Act::Bursts),
         ("decoded", Act::Shapes),
