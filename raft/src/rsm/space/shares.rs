@@ -39,9 +39,9 @@ const MEMORY_PER_CALL: u64 = 32 << 10;
 /// A node serves one stream for this much of its memory: 2,048 streams with 512 MiB.
 const MEMORY_PER_STREAM: u64 = 256 << 10;
 
-/// A node accepts one connection for this much of its memory. One that has sent a request takes 32 KiB, and more with
-/// TLS.
-const MEMORY_PER_CONNECTION: u64 = 192 << 10;
+/// A node accepts one connection for this much of its memory. A busy one takes about 60 KiB that no budget counts,
+/// and twice as much with TLS. All of them must fit beside a full state and the budgets.
+const MEMORY_PER_CONNECTION: u64 = 384 << 10;
 
 /// From this size on, a node serves a second backup at once. Each keeps the changed rows from its beginning in memory,
 /// and a few more rows while it reads and checks them.
@@ -136,8 +136,8 @@ mod tests {
         // Bodies, those of peers, unread replies, requests of HTTP/2, uncommitted entries, decoded arguments, streams,
         // connections.
         for (memory_mib, expected_mib, streams, connections, calls) in [
-            (Some(192), [12, 16, 21, 10, 12, 8, 16, 24], 768, 1_024, 6_144),
-            (Some(512), [32, 32, 64, 32, 32, 21, 42, 64], 2_048, 2_730, 16_384),
+            (Some(192), [12, 16, 21, 10, 12, 8, 16, 24], 768, 512, 6_144),
+            (Some(512), [32, 32, 64, 32, 32, 21, 42, 64], 2_048, 1_365, 16_384),
             (Some(4_096), [64, 32, 96, 96, 64, 128, 128, 256], 4_096, 4_608, 16_384),
             (None, [64, 32, 96, 96, 64, 128, 128, 256], 4_096, 4_608, 16_384),
         ] {
