@@ -31,9 +31,6 @@ const ROUNDS_BEGIN: Duration = Duration::from_millis(20);
 /// call may come between them in a pause.
 const ROUNDS: usize = 4;
 
-/// Shorter work is not added up. Even all connections of a node together take little time at this rate.
-const COUNTED_MIN: Duration = Duration::from_micros(20);
-
 /// The runtime that should end a pause may no longer be driven, while another one uses its thread.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -108,9 +105,7 @@ pub fn count<T>(work: impl FnOnce() -> T) -> T {
 
 #[inline]
 fn add(work: Duration) {
-    if work >= COUNTED_MIN {
-        WORKED.set(WORKED.get() + work);
-    }
+    WORKED.set(WORKED.get() + work);
 }
 
 /// Runs `future` as counted work, which pauses with its thread. The work for a peer is exempt: the pauses are for it.

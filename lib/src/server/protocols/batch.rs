@@ -34,6 +34,7 @@ use self::turns::Turns;
 use crate::error::{RpcError, RpcResult};
 use crate::jsonrpc::{self, ErrorObject, Request, RequestId, is_array};
 use crate::memory::Reservation;
+use crate::server::pace;
 use crate::server::state::ServerState;
 
 /// How long the headers of a streamed response wait for the first reply. Sent alone, they would be one more packet; but
@@ -90,7 +91,7 @@ pub(super) fn gather(
     }
     let (caller, gathered) = oneshot::channel();
     // Not a part of the connection's task: a batch that waits for its turn must not stop the others there.
-    tokio::spawn(batch.gather(caller).in_current_span());
+    spawn(batch.context.is_peer, batch.gather(caller));
     Ok(gathered)
 }
 
@@ -172,9 +173,16 @@ async fn answer_batch(state: &ServerState, body: &Bytes, context: RequestContext
         return Ok(batch.replies.into_answer());
     }
     let (chunks, mut receiver) = mpsc::unbounded_channel();
-    tokio::spawn(batch.stream_replies(chunks).in_current_span());
+    spawn(batch.context.is_peer, batch.stream_replies(chunks));
     let chunks = stream::poll_fn(move |task| receiver.poll_recv(task).map(|chunk| chunk.map(Ok::<_, Infallible>)));
     Ok(Answer::Streamed(Body::from_stream(chunks)))
+}
+
+/// Runs the rest of a batch on a task of its own.
+fn spawn(is_peer: bool, rest: impl Future<Output = ()> + Send + 'static) {
+    // A box keeps the task from having room for the future twice.
+    let mut rest = Box::pin(rest);
+    tokio::spawn(async move { pace::run(|| is_peer, rest.as_mut()).await }.in_current_span());
 }
 
 /// The elements of a batch as parts of its body.
