@@ -6,8 +6,9 @@ use std::sync::LazyLock;
 
 use crate::platform;
 
-/// What `ulimit` counts beside the memory in use: the stacks of threads, and pages that the allocator has reserved.
-const RESERVED_BYTES: u64 = 64 << 20;
+/// `ulimit` also counts the stacks of threads, and each page that the allocator has ever used, even if it has returned
+/// its content. Those grow with the load, so this part of the limit is left to them.
+const RESERVED_PART: u64 = 4;
 
 /// What a node needs beside its state: its log cache, the latest events, and the messages in flight.
 pub(super) const OVERHEAD_BYTES: u64 = 128 << 20;
@@ -40,7 +41,7 @@ pub(crate) fn is_short_of_memory() -> bool {
 }
 
 /// The state stops growing at half of the memory. So a shortage begins above that, where a full node does not get by
-/// itself: at 280 of 448 MiB.
+/// itself: at 240 of 384 MiB.
 fn shortage_begins_at(memory: u64) -> u64 {
     memory - IN_FLIGHT_BYTES_MAX.min(memory / 8 * 3)
 }
@@ -65,9 +66,8 @@ fn read_memory_limit() -> Option<u64> {
     [machine, data, address_space, groups].into_iter().flatten().min()
 }
 
-/// A small limit loses only a quarter, so that something is left: 96 of 128 MiB are usable, and 448 of 512.
 fn usable_under_ulimit(limit: u64) -> u64 {
-    limit - RESERVED_BYTES.min(limit / 4)
+    limit - limit / RESERVED_PART
 }
 
 /// A file that this system lacks counts as empty.
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn a_shortage_begins_above_half_of_the_memory() {
-        for (memory_mib, expected_mib) in [(192, 120), (448, 280), (4_096, 3_584)] {
+        for (memory_mib, expected_mib) in [(192, 120), (384, 240), (4_096, 3_584)] {
             assert_eq!(shortage_begins_at(memory_mib << 20) >> 20, expected_mib);
         }
     }
