@@ -106,7 +106,8 @@ impl Admission {
             return Ok(None);
         }
         let wait = Box::pin(timeout_at(deadline(bytes), self.budget.reserve_unwritten(bytes as u64)));
-        wait.await.map_err(|_| ReplyErr::Exhausted("too many commands wait for the log".into()))
+        let refusal = || format!("too many commands wait for the log, and each waits for about {WAIT_MAX:?} at most");
+        wait.await.map_err(|_| ReplyErr::Exhausted(refusal()))
     }
 
     /// Takes the size of these commands from the budget, the bytes that the quota and the disks still allow. Waits up
