@@ -101,7 +101,7 @@ pub(crate) struct Reservation {
 }
 
 impl Budget {
-    #[cfg(any(test, feature = "grpc"))]
+    #[cfg(test)]
     pub(crate) fn new(holding: Holding, limit: usize) -> Arc<Self> {
         Self::shrinking(holding, limit, None)
     }

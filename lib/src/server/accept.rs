@@ -19,6 +19,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How often refused connections are logged. A flood of connections must not become a flood of log lines.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
+/// While the process is short of memory, idle and stalled connections make room from this part of their limit on.
+const SHORTAGE_PART: usize = 2;
+
 /// Accepts connections, and serves each in a task of its own. Never returns.
 ///
 /// A full server closes idle or stalled connections to make room. If there are none, it drops the new one.
@@ -36,7 +39,12 @@ pub(super) async fn accept_connections<L: Listener>(listener: &L, state: &Server
     // The kernel's table of descriptors grows now, because growing it under load would stall the server.
     descriptors::preallocate(max_connections().saturating_add(pending).saturating_add(reserved));
     loop {
-        match accept(listener, state).await {
+        let accepted = accept(listener, state).await;
+        // No budget counts what each connection takes anyway. Nobody is refused for that, or peers could be locked out.
+        if state.connections().len() > limits.connections / SHORTAGE_PART && state.is_short_of_memory() {
+            state.connections().make_room();
+        }
+        match accepted {
             Ok((socket, info)) => match state.connections().add(max_connections()) {
                 Some(open) => {
                     // `register_here` is how the socket follows its task to another runtime.

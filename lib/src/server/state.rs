@@ -85,6 +85,7 @@ struct Shared {
     grpc: grpc::Shared,
     memory: Arc<Memory>,
     peer_memory: Arc<Memory>,
+    shortage: Option<Shortage>,
     bodies: Bodies,
     peer_bodies: Bodies,
     /// Allows the streams that wait for room one search for a stalled connection in each [`SEARCH_INTERVAL`].
@@ -180,7 +181,7 @@ impl ServerState {
                 documents: Arc::new(Documents::new(&services, parts.document_info, parts.has_opt_in_tools)),
                 metrics: parts.metrics.map(|registry| Metrics::new(registry, &services)),
                 #[cfg(feature = "grpc")]
-                grpc: grpc::Shared::new(&services, &health, &limits),
+                grpc: grpc::Shared::new(&services, &health, &limits, parts.shortage),
                 client_streams: Arc::new(Semaphore::new(limits.client_streams.min(PERMITS_MAX))),
                 handler,
                 calls: Arc::new(Semaphore::new(limits.concurrent_calls)),
@@ -188,6 +189,7 @@ impl ServerState {
                 streams: Arc::new(Semaphore::new(limits.streams.min(PERMITS_MAX))),
                 peer_memory: Arc::new(Memory::for_peers(&limits, &memory)),
                 memory: Arc::new(memory),
+                shortage: parts.shortage,
                 bodies: Bodies::default(),
                 peer_bodies: Bodies::default(),
                 stall_searches: LogThrottle::new(SEARCH_INTERVAL),

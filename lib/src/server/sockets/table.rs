@@ -153,8 +153,8 @@ impl Connections {
         streams < streaming_max || self.len() <= streaming_max
     }
 
-    /// Closes some connections that matter least, because file descriptors have run out. Returns whether there were
-    /// any.
+    /// Closes some connections that matter least, because file descriptors or memory have run out. Returns whether
+    /// there were any.
     pub(in crate::server) fn make_room(&self) -> bool {
         let mut open = self.open();
         let count = open.len() / EVICTED_PART;

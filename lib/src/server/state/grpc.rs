@@ -8,7 +8,7 @@ use traitwire_schema::ServiceDescriptor;
 use super::{SEARCH_INTERVAL, ServerState, shutting_down};
 use crate::error::RpcResult;
 use crate::log::LogThrottle;
-use crate::memory::{Budget, Holding, Reservation};
+use crate::memory::{Budget, Holding, Reservation, Shortage};
 use crate::server::admission::limits::Limits;
 use crate::server::pages::health::HealthChecks;
 use crate::server::routes::Routes;
@@ -22,8 +22,13 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new(services: &[&'static ServiceDescriptor], health: &Arc<HealthChecks>, limits: &Limits) -> Self {
-        let requests = Budget::new(Holding::Http2Requests, limits.http2_request_bytes);
+    pub(super) fn new(
+        services: &[&'static ServiceDescriptor],
+        health: &Arc<HealthChecks>,
+        limits: &Limits,
+        shortage: Option<Shortage>,
+    ) -> Self {
+        let requests = Budget::shrinking(Holding::Http2Requests, limits.http2_request_bytes, shortage);
         Self { routes: Routes::new(services, health), requests, searches: LogThrottle::new(SEARCH_INTERVAL) }
     }
 }
@@ -37,9 +42,9 @@ impl ServerState {
     /// also close the connection with the most requests that wait for their caller.
     pub(in crate::server) fn reserve_request(&self, bytes: usize) -> Option<Reservation> {
         let Shared { requests, searches, .. } = &self.shared.grpc;
-        // `is_full` already holds at three quarters of the budget, whose rest is kept for small reservations. Finding
-        // the connection to close means looking at all, so `searches` allows that only once in each `SEARCH_INTERVAL`.
-        if requests.is_full() && searches.permit().is_some() {
+        // Finding the connection to close means looking at all, so `searches` allows that only once in each
+        // `SEARCH_INTERVAL`.
+        if requests.check_uncrowded().is_err() && searches.permit().is_some() {
             self.connections().close_most_waiting();
         }
         requests.reserve(bytes).ok()

@@ -20,6 +20,10 @@ impl ServerState {
         }
     }
 
+    pub(in crate::server) fn is_short_of_memory(&self) -> bool {
+        self.shared.shortage.is_some_and(|is_short| is_short())
+    }
+
     /// The budget for the buffers of this connection.
     pub(in crate::server) fn connection_budget(&self) -> &Arc<Budget> {
         &self.memory(false).connections

@@ -24,7 +24,7 @@ const UNREAD_PART: u64 = 4;
 const HTTP2_PART: u64 = 8;
 
 /// What connections take beyond their first size is at most this part of the memory.
-const CONNECTIONS_PART: u64 = 8;
+const CONNECTIONS_PART: u64 = 12;
 
 /// The decoded arguments of one call take at most this part of the memory, and those of all calls twice as much. A
 /// check of arguments may hold them up to three times.
@@ -136,8 +136,8 @@ mod tests {
         // Bodies, those of peers, unread replies, requests of HTTP/2, uncommitted entries, decoded arguments, streams,
         // connections.
         for (memory_mib, expected_mib, streams, connections, calls) in [
-            (Some(192), [12, 16, 21, 10, 12, 8, 16, 24], 768, 512, 6_144),
-            (Some(512), [32, 32, 64, 32, 32, 21, 42, 64], 2_048, 1_365, 16_384),
+            (Some(192), [12, 16, 21, 10, 12, 8, 16, 16], 768, 512, 6_144),
+            (Some(512), [32, 32, 64, 32, 32, 21, 42, 42], 2_048, 1_365, 16_384),
             (Some(4_096), [64, 32, 96, 96, 64, 128, 128, 256], 4_096, 4_608, 16_384),
             (None, [64, 32, 96, 96, 64, 128, 128, 256], 4_096, 4_608, 16_384),
         ] {
