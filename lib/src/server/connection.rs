@@ -228,7 +228,12 @@ async fn serve_http1<S>(
             }
         }
     }
-    // HTTP has ended. If the last request has opened a WebSocket, that continues on the connection.
+    continue_after_http(open, for_peers).await;
+}
+
+/// Runs the WebSocket that the last request has opened, if it has.
+async fn continue_after_http(open: OpenConnection, for_peers: Option<Handle>) {
+    let connection = &open.connection;
     let Some(continuation) = connection.take_continuation() else { return };
     if let Some(runtime) = for_peers
         && connection.is_peer()
