@@ -1,8 +1,10 @@
 //! How much memory this process may use and how much it holds, as Linux tells, and how much of it is flexible.
 
+use std::cell::Cell;
 use std::fs::read_to_string;
 use std::path::Path;
 use std::sync::LazyLock;
+use std::time::{Duration, Instant};
 
 use crate::platform;
 
@@ -15,6 +17,9 @@ pub(super) const OVERHEAD_BYTES: u64 = 128 << 20;
 
 /// About what the shares of bodies, replies, streams and uncommitted entries add up to on the largest node.
 const IN_FLIGHT_BYTES_MAX: u64 = 512 << 20;
+
+/// A busy server asks about a shortage for each call, and reading the answer takes longer than a call.
+const ANSWER_LIFETIME: Duration = Duration::from_millis(1);
 
 /// The files that limit the memory of a control group, each with its controller. Version 2 of cgroups has no name for
 /// it.
@@ -37,7 +42,18 @@ pub(crate) fn memory_limit() -> Option<u64> {
 
 /// Whether so little memory is left that the calls in flight could use it up, if each took its whole share.
 pub(crate) fn is_short_of_memory() -> bool {
-    memory_limit().is_some_and(|memory| resident_bytes() > shortage_begins_at(memory))
+    thread_local! {
+        static LAST_ANSWER: Cell<Option<(Instant, bool)>> = const { Cell::new(None) };
+    }
+    let Some(memory) = memory_limit() else { return false };
+    if let Some((since, is_short)) = LAST_ANSWER.get()
+        && since.elapsed() < ANSWER_LIFETIME
+    {
+        return is_short;
+    }
+    let is_short = resident_bytes() > shortage_begins_at(memory);
+    LAST_ANSWER.set(Some((Instant::now(), is_short)));
+    is_short
 }
 
 /// The state stops growing at half of the memory. So a shortage begins above that, where a full node does not get by

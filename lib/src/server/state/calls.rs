@@ -31,6 +31,9 @@ use crate::server::pages::metrics::MeasuredCall;
 /// Of this many calls that may run at the same time, one is reserved for urgent methods.
 const CALLS_PER_URGENT: usize = 16;
 
+/// While the process is short of memory, only this part of the calls may run. No budget counts what a small one takes.
+const SHORTAGE_PART: usize = 8;
+
 /// Arguments of this size can take milliseconds to decode.
 pub(in crate::server) const LARGE_ARGUMENTS_BYTES: usize = 256 << 10;
 
@@ -166,7 +169,14 @@ impl ServerState {
         let limit = if is_for_peers { limits.concurrent_peer_calls } else { limits.concurrent_calls };
         // By default, other calls of clients leave 1,024 of the 16,384 permits to urgent methods.
         let is_urgent = call.descriptor.is_some_and(|method| method.urgent);
-        let reserved = if is_for_peers || is_urgent { 0 } else { limit / CALLS_PER_URGENT };
+        let withheld_in_shortage = limit - limit.div_ceil(SHORTAGE_PART);
+        let reserved = if is_for_peers || is_urgent {
+            0
+        } else if calls.available_permits() <= withheld_in_shortage && self.is_short_of_memory() {
+            withheld_in_shortage
+        } else {
+            limit / CALLS_PER_URGENT
+        };
 
         let mut own = None;
         // Peers have their own limits, so no quota applies to them.
