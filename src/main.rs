@@ -6,6 +6,5 @@ mod cli;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    allocator::commit_on_demand();
     cli::run()
 }
