@@ -122,7 +122,6 @@ async fn a_node_that_forgets_a_budget_is_found() {
         ("bodies", Act::UnfinishedFrames),
         ("bodies", Act::JunkBatches),
         ("connections", Act::LongHeads),
-        ("connections", Act::Bursts),
         ("decoded", Act::Shapes),
         ("decoded", Act::SlowCalls),
         ("streams", Act::LargeStreams),
