@@ -63,9 +63,10 @@ fn every_file_begins_by_saying_what_lives_in_it() {
 }
 
 #[test]
-fn only_the_tuning_of_the_allocator_may_be_unsafe() {
+fn only_the_choice_and_the_tuning_of_the_allocator_may_be_unsafe() {
     let lifts_the_lint = |text: &str| ["allow", "expect"].iter().any(|it| text.contains(&format!("{it}(unsafe_code")));
-    check("`unsafe` code is denied", |path, text| lifts_the_lint(text) && !path.ends_with("cli/serve/allocator.rs"));
+    let is_exempt = |path: &Path| ["src/allocator.rs", "raft/src/cli/serve/allocator.rs"].contains(&&*shown(path));
+    check("`unsafe` code is denied", |path, text| lifts_the_lint(text) && !is_exempt(path));
 }
 
 #[test]
