@@ -46,6 +46,7 @@ pub(crate) enum Holding {
     DecodedArguments,
     Streams,
     Replies,
+    Pages,
     Connections,
     #[cfg(feature = "grpc")]
     Http2Requests,
@@ -68,6 +69,7 @@ impl From<NoRoom> for RpcError {
             Holding::DecodedArguments => "decoded arguments",
             Holding::Streams => "arguments and items of open streams",
             Holding::Replies => "unread replies",
+            Holding::Pages => "unread pages, such as the metrics",
             Holding::Connections => "the buffers of connections",
             #[cfg(feature = "grpc")]
             Holding::Http2Requests => "open requests of HTTP/2",
@@ -101,7 +103,7 @@ pub(crate) struct Reservation {
 }
 
 impl Budget {
-    #[cfg(test)]
+    /// A budget that keeps its size.
     pub(crate) fn new(holding: Holding, limit: usize) -> Arc<Self> {
         Self::shrinking(holding, limit, None)
     }

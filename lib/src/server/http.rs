@@ -17,7 +17,8 @@ use super::admission::address::{AllowedHost, AllowedOrigin};
 use super::admission::limits::Limits;
 use super::pages::documents::DocumentInfo;
 use super::pages::health::{HealthChecks, Probe};
-use super::response::{Rejection, json};
+use super::pages::unread::UnreadPages;
+use super::response::json;
 use super::service::HttpService;
 use super::sockets::listener::Listener;
 use super::sockets::pool::Pool;
@@ -166,12 +167,11 @@ impl HttpServer {
         let path = relative(path);
         let respond = {
             let path = path.clone();
-            move || match serde_json::to_vec(&value()) {
-                Ok(body) => json(StatusCode::OK, body),
-                Err(error) => {
-                    let message = format!("the value at /{path} cannot be sent as JSON: {error}");
-                    Rejection::from(RpcError::internal(message)).into_response()
-                }
+            move |unread: &UnreadPages| {
+                let body = serde_json::to_vec(&value()).map_err(|error| {
+                    RpcError::internal(format!("the value at /{path} cannot be sent as JSON: {error}"))
+                })?;
+                Ok(json(StatusCode::OK, unread.hold(body)?))
             }
         };
         self.parts.endpoints.insert(path, Box::new(respond));
@@ -183,7 +183,8 @@ impl HttpServer {
     #[must_use]
     pub fn page(mut self, path: impl Into<String>, html: impl Into<Bytes>, policy: HeaderValue) -> Self {
         let html = html.into();
-        let respond = move || super::response::page(html.clone(), policy.clone());
+        // All responses share its bytes.
+        let respond = move |_: &UnreadPages| Ok(super::response::page(html.clone(), policy.clone()));
         self.parts.endpoints.insert(relative(path), Box::new(respond));
         self
     }

@@ -12,3 +12,4 @@ pub(super) mod metrics;
 #[cfg(not(feature = "metrics"))]
 #[path = "pages/no_metrics.rs"]
 pub(super) mod metrics;
+pub(super) mod unread;

@@ -40,6 +40,7 @@ use super::pages::documents::{DocumentInfo, Documents};
 use super::pages::health::HealthChecks;
 use super::pages::load::Load;
 use super::pages::metrics::{Metrics, Registry};
+use super::pages::unread::UnreadPages;
 use super::sockets::table::Connections;
 use crate::dispatch::Server;
 use crate::error::{RpcError, RpcResult};
@@ -70,7 +71,7 @@ pub(super) struct ServerState {
 }
 
 /// The endpoints for `GET` that a user adds, by path.
-pub(super) type Endpoints = HashMap<String, Box<dyn Fn() -> Response<Body> + Send + Sync>>;
+pub(super) type Endpoints = HashMap<String, Box<dyn Fn(&UnreadPages) -> RpcResult<Response<Body>> + Send + Sync>>;
 
 struct Shared {
     handler: Handler,
@@ -115,6 +116,7 @@ struct Shared {
     documents: Arc<Documents>,
     positional: PositionalArguments,
     endpoints: Endpoints,
+    unread_pages: UnreadPages,
     health: Arc<HealthChecks>,
     metrics: Option<Metrics>,
 }
@@ -213,6 +215,7 @@ impl ServerState {
                 shutdown_begun: Notify::new(),
                 positional: PositionalArguments::default(),
                 endpoints: parts.endpoints,
+                unread_pages: UnreadPages::new(),
                 health,
                 limits,
             }),
@@ -282,8 +285,8 @@ impl ServerState {
     }
 
     /// The response of the endpoint at `path`; `None` if there is none.
-    pub(super) fn endpoint(&self, path: &str) -> Option<Response<Body>> {
-        self.shared.endpoints.get(path).map(|respond| respond())
+    pub(super) fn endpoint(&self, path: &str) -> Option<RpcResult<Response<Body>>> {
+        self.shared.endpoints.get(path).map(|respond| respond(&self.shared.unread_pages))
     }
 
     /// The paths of the health checks, the metrics and the endpoints, without a slash at their beginning.
@@ -306,14 +309,14 @@ impl ServerState {
     }
 
     /// The response to `GET /metrics` with these headers; `None` if the server has no metrics.
-    pub(super) fn metrics(&self, headers: &HeaderMap) -> Option<Response<Body>> {
-        let Shared { metrics, connections, memory, .. } = &*self.shared;
+    pub(super) fn metrics(&self, headers: &HeaderMap) -> Option<RpcResult<Response<Body>>> {
+        let Shared { metrics, connections, memory, unread_pages, .. } = &*self.shared;
         let load = Load {
             connections: connections.len(),
             streams: self.open_streams(),
             unread_reply_bytes: memory.replies.used(),
         };
-        metrics.as_ref().map(|metrics| metrics.response(headers, &load))
+        metrics.as_ref().map(|metrics| metrics.response(headers, &load, unread_pages))
     }
 
     fn open_streams(&self) -> usize {

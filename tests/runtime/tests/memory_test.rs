@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use axum::body::{Body, HttpBody};
+use axum::http::{Request, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tower_service::Service;
 use traitwire::stream::{self, RpcStream, StreamExt};
 use traitwire::{Bytes, Call, Code, Executed, HttpServer, Layer, Limits, Next, RpcClient, RpcResult};
 
@@ -216,6 +219,28 @@ async fn a_long_batch_is_refused_as_a_whole_while_errors_pile_up_unread() {
         unread.push(socket);
     }
     panic!("the server holds the errors of {} batches", unread.len());
+}
+
+#[tokio::test]
+async fn pages_are_refused_while_their_copies_are_unread() {
+    let server = HttpServer::new(HolderServer::new(Hands)).json_endpoint("report", || "r".repeat(60_000));
+    let mut service = server.metrics(|_| {}).into_service();
+    for path in ["/report", "/metrics"] {
+        let mut get = async || service.call(Request::get(path).body(Body::empty()).unwrap()).await.unwrap();
+        let mut unread = Vec::new();
+        let refusal = loop {
+            let response = get().await;
+            if response.status() != StatusCode::OK {
+                break response;
+            }
+            unread.push(response);
+            let bytes: u64 = unread.iter().map(|page| page.body().size_hint().lower()).sum();
+            assert!(bytes <= 4 << 20, "{path}");
+        };
+        assert_eq!(refusal.status(), StatusCode::TOO_MANY_REQUESTS, "{path}");
+        unread.truncate(1);
+        assert_eq!(get().await.status(), StatusCode::OK, "{path}");
+    }
 }
 
 #[tokio::test]

@@ -25,9 +25,9 @@ use prometheus_client::registry::Unit;
 use traitwire_schema::{MethodDescriptor, ServiceDescriptor};
 
 use super::load::Load;
+use super::unread::UnreadPages;
 use crate::error::{Code, RpcError, RpcResult};
 use crate::server::admission::content::{list_items, media_type};
-use crate::server::response::Rejection;
 
 /// The media type that OpenMetrics scrapers ask for.
 const OPENMETRICS: &str = "application/openmetrics-text";
@@ -123,15 +123,13 @@ impl Metrics {
     }
 
     /// The response to `GET /metrics`, in the older format unless the headers ask for OpenMetrics.
-    pub(in crate::server) fn response(&self, headers: &HeaderMap, load: &Load) -> Response<Body> {
+    pub(in crate::server) fn response(&self, headers: &HeaderMap, load: &Load, unread: &UnreadPages) -> RpcResult<Response<Body>> {
         let gauge = |value: usize| i64::try_from(value).unwrap_or(i64::MAX);
         self.connections.set(gauge(load.connections));
         self.streams.set(gauge(load.streams));
         self.unread_reply_bytes.set(gauge(load.unread_reply_bytes));
         let mut text = String::new();
-        if encode(&mut text, &self.registry).is_err() {
-            return Rejection::from(RpcError::internal("a metric cannot be written")).into_response();
-        }
+        encode(&mut text, &self.registry).map_err(|_| RpcError::internal("a metric cannot be written"))?;
         let openmetrics_weight = weight(headers, OPENMETRICS);
         let prefers_openmetrics = openmetrics_weight > 0.0 && openmetrics_weight >= weight(headers, "text/plain");
         let (content_type, text) = if prefers_openmetrics {
@@ -139,9 +137,9 @@ impl Metrics {
         } else {
             (CLASSIC_TYPE, classic::from_openmetrics(&text))
         };
-        let mut response = Response::new(Body::from(text));
+        let mut response = Response::new(Body::from(unread.hold(text.into_bytes())?));
         response.headers_mut().insert(header::CONTENT_TYPE, content_type);
-        response
+        Ok(response)
     }
 }
 

@@ -8,6 +8,7 @@ use http::{HeaderMap, Response};
 use traitwire_schema::{MethodDescriptor, ServiceDescriptor};
 
 use super::load::Load;
+use super::unread::UnreadPages;
 use crate::error::RpcResult;
 
 /// The metrics of an application. There are none.
@@ -28,7 +29,7 @@ impl Metrics {
         match self.0 {}
     }
 
-    pub(in crate::server) fn response(&self, _: &HeaderMap, _: &Load) -> Response<Body> {
+    pub(in crate::server) fn response(&self, _: &HeaderMap, _: &Load, _: &UnreadPages) -> RpcResult<Response<Body>> {
         match self.0 {}
     }
 }

@@ -170,7 +170,7 @@ async fn route(
 
 /// The methods of JSON-RPC are not known before the body is read, so a header tells whose budget it takes.
 fn is_batch_of_peer(state: &ServerState, head: &Parts) -> bool {
-    state.reserves_for_peers() && head.headers.contains_key(&PEER)
+    state.reserves_for_peers() && find_header(&head.headers, &PEER).is_some()
 }
 
 /// What a request asks for, and until when.
@@ -323,7 +323,7 @@ async fn get(state: &ServerState, path: &str, head: &Parts) -> Result<Response<B
     }
     // These are the paths that the application has added.
     if let Some(response) = state.endpoint(path) {
-        return Ok(response);
+        return Ok(response?);
     }
     if path == "_schema" || path.starts_with("_schema/") {
         if let Some(document) = state.documents().at(path).await {
@@ -338,7 +338,7 @@ async fn get(state: &ServerState, path: &str, head: &Parts) -> Result<Response<B
 /// Answers health checks and `/metrics`. Returns `None` for other paths.
 fn monitor(state: &ServerState, path: &str, head: &Parts) -> Option<Response<Body>> {
     if path == "metrics" {
-        return state.metrics(&head.headers);
+        return Some(state.metrics(&head.headers)?.unwrap_or_else(|error| Rejection::from(error).into_response()));
     }
     // Nobody shows credentials to the listener for monitoring.
     if state.is_only_monitoring() && state.requires_credentials() {
