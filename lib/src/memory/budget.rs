@@ -1,5 +1,6 @@
 //! Budgets for bytes that a server holds for its callers, and reservations that return what they took.
 
+use std::iter::successors;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -139,36 +140,46 @@ impl Budget {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Whether the part that large reservations may use is used up, here or in the whole.
-    pub(crate) fn is_full(&self) -> bool {
-        let is_full = self.used() >= self.limit_for_large() || self.is_short_at(self.used(), SHORTAGE_PART);
-        is_full || self.whole.as_ref().is_some_and(|whole| whole.is_full())
+    /// Fails if the part that large reservations may use is used up, here or in the whole.
+    pub(crate) fn check_not_full(&self) -> Result<(), NoRoom> {
+        self.check_uncrowded()?;
+        self.check_each(|budget| budget.check_shortage(budget.used(), SHORTAGE_PART))
     }
 
     /// Whether less than half of the part for large reservations is used, so that room may go to what is only useful.
     pub(crate) fn is_ample(&self) -> bool {
-        let doubled = self.used().saturating_mul(2);
-        let is_ample = doubled < self.limit_for_large() && !self.is_short_at(doubled, SHORTAGE_PART);
-        is_ample && self.whole.as_ref().is_none_or(|whole| whole.is_ample())
+        let check = |budget: &Self| {
+            let doubled = budget.used().saturating_mul(2);
+            budget.check(doubled < budget.limit_for_large())?;
+            budget.check_shortage(doubled, SHORTAGE_PART)
+        };
+        self.check_each(check).is_ok()
     }
 
-    /// Fails if only the last quarter is left, here or in the whole. Unlike [`Budget::is_full`], it ignores a shortage.
-    #[cfg(feature = "grpc")]
+    /// As [`Budget::check_not_full`], but it ignores a shortage.
     pub(crate) fn check_uncrowded(&self) -> Result<(), NoRoom> {
-        if self.used() >= self.limit_for_large() {
-            return Err(self.no_room());
-        }
-        self.whole.as_ref().map_or(Ok(()), |whole| whole.check_uncrowded())
+        self.check_each(|budget| budget.check(budget.used() < budget.limit_for_large()))
     }
 
-    /// Whether a shortage leaves no room for a reservation, because the others have more than `part` of the budget.
-    fn is_short_at(&self, used_bytes: usize, part: usize) -> bool {
-        used_bytes > self.limit / part && self.shortage.is_some_and(|is_short| is_short())
+    /// Fails if unchecked reservations have taken more than the limit, here or in the whole.
+    pub(crate) fn check_not_exceeded(&self) -> Result<(), NoRoom> {
+        self.check_each(|budget| budget.check(budget.used() <= budget.limit))
     }
 
-    /// Whether unchecked reservations have taken more than the limit, here or in the whole.
-    pub(crate) fn is_exceeded(&self) -> bool {
-        self.used() > self.limit || self.whole.as_ref().is_some_and(|whole| whole.is_exceeded())
+    /// Checks this budget, and then those that it is a share of.
+    fn check_each(&self, check: impl Fn(&Self) -> Result<(), NoRoom>) -> Result<(), NoRoom> {
+        successors(Some(self), |budget| budget.whole.as_deref()).try_for_each(check)
+    }
+
+    fn check(&self, has_room: bool) -> Result<(), NoRoom> {
+        if has_room { Ok(()) } else { Err(self.no_room()) }
+    }
+
+    /// Fails if a shortage leaves no room for a reservation, because the others have more than `part` of the budget.
+    fn check_shortage(&self, used_bytes: usize, part: usize) -> Result<(), NoRoom> {
+        let limit = self.limit / part;
+        let is_short = used_bytes > limit && self.shortage.is_some_and(|is_short| is_short());
+        if is_short { Err(NoRoom { limit, ..self.no_room() }) } else { Ok(()) }
     }
 
     /// What large reservations may use: 48 MiB of a budget of 64 MiB. See [`SMALL_BYTES`].
@@ -195,7 +206,7 @@ impl Budget {
     }
 
     /// Reserves `bytes` even if that exceeds the limit. This is for replies that must not be withheld, such as errors,
-    /// and for those that have passed another check, such as [`Budget::is_full`].
+    /// and for those that have passed another check, such as [`Budget::check_not_full`].
     pub(crate) fn reserve_unchecked(self: &Arc<Self>, bytes: usize) -> Reservation {
         self.take_unchecked(bytes);
         Reservation { budget: Arc::clone(self), bytes }
@@ -212,8 +223,8 @@ impl Budget {
     /// budget and in the one that it is a share of.
     fn take(&self, bytes: usize, total_bytes: usize) -> Result<(), NoRoom> {
         let part = if total_bytes <= SMALL_BYTES { SHORTAGE_PART_FOR_SMALL } else { SHORTAGE_PART };
-        if total_bytes > TINY_BYTES && self.is_short_at(self.used().saturating_sub(total_bytes - bytes), part) {
-            return Err(NoRoom { limit: self.limit / part, ..self.no_room() });
+        if total_bytes > TINY_BYTES {
+            self.check_shortage(self.used().saturating_sub(total_bytes - bytes), part)?;
         }
         // Large reservations must leave a quarter of the budget free, so that they never lock out small ones.
         let room = if total_bytes <= SMALL_BYTES { self.limit } else { self.limit_for_large() };
@@ -341,7 +352,7 @@ mod tests {
             first.grow(1).expect("its own bytes do not count against it");
             let others: Vec<_> = std::iter::from_fn(|| share.reserve((1 << 20) - 1).ok()).collect();
             assert_eq!(1 + others.len(), expected_large);
-            assert_eq!(share.is_full(), is_short());
+            assert_eq!(share.check_not_full().is_err(), is_short());
             assert!(share.reserve(SMALL_BYTES).is_ok());
         }
     }

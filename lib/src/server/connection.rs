@@ -162,7 +162,7 @@ async fn serve_http1<S>(
     let budget = context.state.connection_budget();
     let respond = service_fn(|request: Request<hyper::body::Incoming>| {
         // Idle connections must not keep the room that the long heads of others need.
-        let may_stay = !intake::is_long(request.headers()) || budget.is_ample();
+        let may_stay = !context.connection.has_long_head.load(Ordering::Relaxed) || budget.is_ample();
         wants_farewell.store(farewell::is_requested(request.headers()), Ordering::Relaxed);
         let context = Arc::clone(context);
         let active = context.connection.begin_request();
@@ -191,8 +191,10 @@ async fn serve_http1<S>(
                 tracing::debug!(%error, "a connection ended");
                 // A response that is still being written must not be mixed with another.
                 let Some(parts) = serving.into_parts().filter(|_| connection.is_idle()) else { break };
-                let (socket, Some(no_room)) = parts.io.into_inner().into_parts() else { break };
+                // The head that has been read so far is not kept while the caller reads the refusal.
                 drop(parts.read_buf);
+                let intake = parts.io.into_inner();
+                let (socket, Some(no_room)) = intake.into_parts() else { break };
                 return farewell::refuse(socket, &no_room.into()).await;
             }
             // This needs no waker: it can only change while `serving` is polled.

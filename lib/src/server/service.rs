@@ -21,6 +21,7 @@ use super::admission::source::RequestSource;
 use super::state::ServerState;
 use super::{pace, protocols};
 use crate::call::PEER;
+use crate::headers::find_header;
 
 /// An [`HttpServer`](crate::HttpServer) in an application that owns the connections. [`HttpService::router`] mounts it
 /// in axum. It is also a `tower::Service`, which answers every path and every protocol.
@@ -124,7 +125,7 @@ where
 /// Answers a request on a connection of the application.
 async fn respond(state: &ServerState, request: Request<Body>) -> Response<Body> {
     let source = RequestSource { address: LocalAddress::Unknown, connection: None, extensions: None };
-    let is_peer = request.headers().contains_key(&PEER);
+    let is_peer = find_header(request.headers(), &PEER).is_some();
     pace::run(|| is_peer, pin!(protocols::router::respond(state, source, request))).await
 }
 

@@ -244,11 +244,16 @@ async fn pages_are_refused_while_their_copies_are_unread() {
 }
 
 #[tokio::test]
-async fn long_headers_are_refused_while_others_keep_their_room() {
+async fn long_heads_are_refused_while_others_keep_their_room() {
+    let long = "c".repeat(10_000);
+    fill_room_for_heads("", &long).await;
+    fill_room_for_heads(&long, "").await;
+}
+
+async fn fill_room_for_heads(query: &str, cookie: &str) {
     let (address, client) = start(Limits::default().connection_bytes(40_000)).await;
-    let cookie = "c".repeat(10_000);
     let head = format!(
-        "POST /take HTTP/1.1\r\nhost: localhost\r\ncookie: {cookie}\r\n\
+        "POST /take?{query} HTTP/1.1\r\nhost: localhost\r\ncookie: {cookie}\r\n\
          expect: 100-continue\r\ncontent-length: 2\r\n\r\n"
     );
     let begin = async || {

@@ -64,7 +64,7 @@ impl Footprint {
         }
         let has_grown = budget.used() > self.bytes;
         self.bytes = budget.used();
-        !(has_grown && budget.is_exceeded())
+        !has_grown || budget.check_not_exceeded().is_ok()
     }
 }
 

@@ -7,9 +7,9 @@
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
-use http::{HeaderMap, HeaderValue};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 use crate::memory::{Budget, NoRoom, Reservation};
@@ -20,11 +20,6 @@ const SHORT_READ_BYTES: usize = (8 << 10) - 1;
 
 /// With long reads, the head of a request, a chunk of its body and the next read can each keep a whole buffer.
 const BUFFERS_AT_ONCE: usize = 3;
-
-/// Whether a head with these headers has needed a larger buffer.
-pub(super) fn is_long(headers: &HeaderMap) -> bool {
-    headers.values().map(HeaderValue::len).sum::<usize>() > SHORT_READ_BYTES
-}
 
 /// A socket from which hyper reads only as much as it has room for.
 pub(super) struct Intake<S> {
@@ -65,12 +60,15 @@ impl<S> Intake<S> {
         let needed = 2 * (self.head_bytes + SHORT_READ_BYTES);
         let budget = self.room.budget();
         // A head that has got room once may finish, so that many long heads cannot all fail halfway.
-        let has_room = if self.room.bytes() == 0 { !budget.is_full() } else { !budget.is_exceeded() };
-        if !has_room && needed > self.room.bytes() {
-            self.refusal = Some(budget.no_room());
+        let checked = if self.room.bytes() == 0 { budget.check_not_full() } else { budget.check_not_exceeded() };
+        if let Err(no_room) = checked
+            && needed > self.room.bytes()
+        {
+            self.refusal = Some(no_room);
             return Err(io::ErrorKind::OutOfMemory.into());
         }
         self.room.raise_unchecked(needed);
+        self.connection.has_long_head.store(true, Ordering::Relaxed);
         Ok(())
     }
 }
@@ -172,5 +170,14 @@ mod tests {
         assert_eq!(second.into_parts().1, Some(budget.no_room()));
         drop(first);
         assert_eq!(budget.used(), 0);
+    }
+
+    #[test]
+    fn a_refusal_in_a_shortage_names_the_limit_that_applies() {
+        let budget = Budget::shrinking(Holding::Connections, 80 << 10, Some(|| true));
+        let _others = budget.reserve_unchecked(11 << 10);
+        let mut intake = intake(&budget);
+        assert_eq!([read(&mut intake), read(&mut intake)], [Some(SHORT_READ_BYTES), None]);
+        assert_eq!(intake.into_parts().1.unwrap().limit, 10 << 10);
     }
 }

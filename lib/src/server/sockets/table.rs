@@ -72,6 +72,8 @@ pub(in crate::server) struct Connection {
     has_served: AtomicBool,
     /// Whether a call has succeeded. If the server checks its callers, strangers cannot achieve that.
     pub(in crate::server) has_succeeded: Arc<AtomicBool>,
+    /// Whether the head of a request of HTTP/1 has needed a larger buffer, which the connection then keeps.
+    pub(in crate::server) has_long_head: AtomicBool,
     /// Whether a request of a peer has arrived.
     is_peer: AtomicBool,
     /// Whether a request was answered before its body was read.
@@ -222,6 +224,7 @@ impl Connection {
             arriving_bodies: AtomicUsize::new(0),
             has_served: AtomicBool::new(false),
             has_succeeded: Arc::default(),
+            has_long_head: AtomicBool::new(false),
             is_peer: AtomicBool::new(false),
             has_unread_body: AtomicBool::new(false),
             is_quiet: AtomicBool::new(false),

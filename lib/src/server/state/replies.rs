@@ -71,7 +71,7 @@ impl ServerState {
     /// Whether there is room for one more reply, which may then exceed the budget. If not, it may close a connection
     /// whose caller has stopped reading.
     pub(in crate::server) fn has_room_for_reply(&self) -> bool {
-        let is_full = self.unread_replies().is_full();
+        let is_full = self.unread_replies().check_not_full().is_err();
         // Thousands of streams may wait, and each search looks at all connections.
         if is_full && self.shared.stall_searches.permit().is_some() {
             self.shared.connections.close_most_stalled();
@@ -82,11 +82,9 @@ impl ServerState {
     /// Refuses a batch as a whole while the unread replies exceed their limit. Small errors are sent even then, so the
     /// refusals of thousands of single calls would add to the excess.
     pub(in crate::server) fn check_room_for_batch(&self) -> RpcResult<()> {
-        if !self.unread_replies().is_exceeded() {
-            return Ok(());
-        }
+        let Err(no_room) = self.unread_replies().check_not_exceeded() else { return Ok(()) };
         self.shared.connections.close_most_stalled();
-        Err(self.unread_replies().whole().no_room().into())
+        Err(no_room.into())
     }
 
     /// Counts a reply among the unread ones even if that exceeds the limit.
