@@ -8,6 +8,8 @@ mod fair_socket;
 mod farewell;
 #[cfg(feature = "grpc")]
 mod footprint;
+#[cfg(feature = "grpc")]
+mod frame;
 mod header_timer;
 #[cfg(feature = "grpc")]
 mod http2;

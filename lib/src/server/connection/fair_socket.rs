@@ -10,16 +10,11 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
+use super::frame::{self, HEAD_BYTES, HEADERS, SETTINGS};
 use super::malformed;
 
 /// A connection that has read this much lets the others have their turn. Tiny frames cost much for their size.
 const TURN_BYTES: usize = 16 << 10;
-
-/// The length, the type, the flags and the stream of a frame.
-const HEAD_BYTES: usize = 9;
-/// Types of frames.
-const HEADERS: u8 = 1;
-const SETTINGS: u8 = 4;
 
 /// The flag of a frame that has the whole head of its request.
 const END_HEADERS: u8 = 4;
@@ -134,15 +129,12 @@ impl<S> FairSocket<S> {
             let (part, rest) = bytes.split_at(bytes.len().min(missing));
             self.head.extend_from_slice(part);
             bytes = rest;
-            let Ok([high, middle, low, kind, flags, ..]) = <[u8; HEAD_BYTES]>::try_from(&self.head[..]) else {
-                // The rest of the head comes with the next read.
-                continue;
-            };
+            // The rest of the head may come with the next read.
+            let Some((head, _)) = frame::split_head(&self.head) else { continue };
             self.head.clear();
-            // The head begins with the length of the payload in 24 bits.
-            self.bytes_to_skip = u32::from_be_bytes([0, high, middle, low]) as usize;
-            match kind {
-                HEADERS => self.count_request(flags),
+            self.bytes_to_skip = head.payload_bytes;
+            match head.kind {
+                HEADERS => self.count_request(head.flags),
                 SETTINGS => self.count_settings()?,
                 _ => {}
             }
@@ -243,7 +235,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn settings_are_counted_wherever_the_reads_end() {
-        let frame = |kind, payload: &[u8]| [&[0, 0, payload.len() as u8, kind, 0, 0, 0, 0, 0], payload].concat();
+        let frame = frame::write;
         // Data that looks like settings does not count.
         let allowed = [frame(SETTINGS, &[0; 6]), frame(0, &frame(SETTINGS, &[]))].concat().repeat(50);
         for size in 1..40 {

@@ -21,6 +21,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use super::fair_socket::{FairSocket, Reads};
 use super::footprint::{Demand, Footprint};
+use super::frame::{self, GOAWAY, SETTINGS};
 use super::inbox::RequestBody;
 use super::pending_writes::{self, PendingWrites, Piece, WatchedBody};
 use super::responder::Responder;
@@ -56,10 +57,6 @@ const OWN_REQUESTS: usize = 4;
 /// How long a connection may be idle while new ones find no room.
 const CROWDED_IDLE_MAX: Duration = Duration::from_secs(1);
 
-/// The types of two frames.
-const SETTINGS: u8 = 4;
-const GOAWAY: u8 = 7;
-
 /// Serves a connection until it closes.
 pub(super) async fn serve(
     socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -79,14 +76,10 @@ pub(super) async fn serve(
 /// The frames that refuse a connection before h2 has allocated anything for it. They tell the caller why, and that none
 /// of its requests was executed (RFC 9113, 6.8).
 fn refusal(error: &RpcError) -> Vec<u8> {
-    let frame = |kind: u8, payload: &[u8]| {
-        let [_, high, middle, low] = u32::try_from(payload.len()).expect("the message is short").to_be_bytes();
-        [&[high, middle, low, kind, 0, 0, 0, 0, 0], payload].concat()
-    };
     let last_stream = 0_u32.to_be_bytes();
     let reason = u32::from(Reason::ENHANCE_YOUR_CALM).to_be_bytes();
     let go_away = [&last_stream, &reason, error.message().as_bytes()].concat();
-    [frame(SETTINGS, &[]), frame(GOAWAY, &go_away)].concat()
+    [frame::write(SETTINGS, &[]), frame::write(GOAWAY, &go_away)].concat()
 }
 
 /// Serves requests, and checks the time limits of the connection at intervals. Returns `Ok` also if the server drops

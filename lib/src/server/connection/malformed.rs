@@ -3,13 +3,12 @@
 
 use std::time::Duration;
 
+use super::frame::{self, HEADERS, RST_STREAM};
 use crate::log::LogThrottle;
 
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The types of two frames, and the payload of a reset for a malformed request (RFC 9113, 8.1.1).
-const HEADERS: u8 = 1;
-const RST_STREAM: u8 = 3;
+/// The payload of a reset for a malformed request (RFC 9113, 8.1.1).
 const PROTOCOL_ERROR: [u8; 4] = [0, 0, 0, 1];
 
 /// Logs a warning if the first answer among `frames`, which the server is writing, refuses a malformed request. Returns
@@ -32,13 +31,11 @@ pub(super) fn check_first_answer(frames: &[u8]) -> bool {
 /// Whether the first answer among these frames refuses a malformed request; `None` if there is no answer.
 fn is_refusal(mut frames: &[u8]) -> Option<bool> {
     loop {
-        let (&[high, middle, low, kind, ..], rest) = frames.split_first_chunk::<9>()?;
-        // The head of a frame has 9 bytes. It begins with the length of the payload in 24 bits, and the type.
-        let payload_bytes = u32::from_be_bytes([0, high, middle, low]) as usize;
-        match kind {
+        let (head, rest) = frame::split_head(frames)?;
+        match head.kind {
             HEADERS => return Some(false),
             RST_STREAM => return Some(rest.starts_with(&PROTOCOL_ERROR)),
-            _ => frames = rest.get(payload_bytes..)?,
+            _ => frames = rest.get(head.payload_bytes..)?,
         }
     }
 }

@@ -123,7 +123,12 @@ impl Metrics {
     }
 
     /// The response to `GET /metrics`, in the older format unless the headers ask for OpenMetrics.
-    pub(in crate::server) fn response(&self, headers: &HeaderMap, load: &Load, unread: &UnreadPages) -> RpcResult<Response<Body>> {
+    pub(in crate::server) fn response(
+        &self,
+        headers: &HeaderMap,
+        load: &Load,
+        unread: &UnreadPages,
+    ) -> RpcResult<Response<Body>> {
         let gauge = |value: usize| i64::try_from(value).unwrap_or(i64::MAX);
         self.connections.set(gauge(load.connections));
         self.streams.set(gauge(load.streams));

@@ -266,11 +266,13 @@ impl Caller {
         let answers = sockets.into_iter().map(async |socket| {
             let mut socket = socket?;
             socket.write_all(batch.as_bytes()).await?;
-            Ok((wire::read_until(&mut socket, |text| text.contains('}')).await?, socket))
+            let text = wire::read_until(&mut socket, |text| text.contains('}')).await?;
+            std::io::Result::Ok((Outcome::of(Ok(text)), socket))
         });
-        let (texts, _open): (Vec<_>, Vec<_>) =
-            join_all(answers).await.into_iter().flat_map(|answer: std::io::Result<_>| answer).unzip();
-        require_refusal(&texts.into_iter().map(|text| Outcome::of(Ok(text))).collect::<Vec<_>>(), "calls of batches")
+        // The sockets stay open until all have their answers, so that the node must keep what they have not read.
+        let answered = join_all(answers).await.into_iter().flatten();
+        let (outcomes, _open): (Vec<_>, Vec<_>) = answered.unzip();
+        require_refusal(&outcomes, "calls of batches")
     }
 
     async fn send_bursts(&self) -> Verdict {
