@@ -2,16 +2,25 @@
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::hint::black_box;
-use std::sync::LazyLock;
+use std::sync::atomic::{AtomicIsize, AtomicU8, Ordering};
 use std::time::Duration;
 
 use mimalloc::MiMalloc;
+use traitwire_raft::cli::has_ample_memory;
 
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
 
-/// Whether `ulimit` bounds the addresses of the process. It is asked at the first allocation, and allocates nothing.
-static HAS_ULIMIT: LazyLock<bool> = LazyLock::new(has_ulimit);
+/// One of the four constants below. It is settled by the first allocation, which comes before any second thread.
+static CHOICE: AtomicU8 = AtomicU8::new(OPEN);
+
+const OPEN: u8 = 0;
+const CHOOSING: u8 = 1;
+const SYSTEM: u8 = 2;
+const MIMALLOC: u8 = 3;
+
+/// The blocks that choosing has taken from the system's allocator, and has not freed.
+static BLOCKS_OF_CHOOSING: AtomicIsize = AtomicIsize::new(0);
 
 /// How long mimalloc keeps free pages for reuse.
 const PURGE_DELAY: Duration = Duration::from_secs(1);
@@ -21,35 +30,58 @@ const OWN_PAGE_BYTES: usize = 1 << 20;
 
 /// mimalloc, because a busy leader spends a quarter of its time in the system's allocator, and far less in that one.
 ///
-/// But mimalloc returns only the content of free pages, and keeps their addresses, which `ulimit` goes on counting. A
-/// node would abort with a third of its memory unused. So under such a limit, the system's allocator is used.
+/// But it needs room to spare. Under a burst it holds 120 MiB more than glibc, which a small node does not have. And it
+/// keeps the addresses of free pages, which `ulimit` goes on counting. In those cases the system's allocator is used.
 struct Allocator;
 
-// SAFETY: the choice never changes, so each block returns to the allocator that has made it. Each method passes its own
-// requirements on to that allocator.
+// SAFETY: the choice never changes, and mimalloc is only chosen while no block of the system's allocator is left. So
+// each block returns to the allocator that has made it. Each method passes its own requirements on to that allocator.
 #[expect(unsafe_code, reason = "an allocator cannot be chosen at run time in any other way")]
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        unsafe { if *HAS_ULIMIT { System.alloc(layout) } else { MiMalloc.alloc(layout) } }
+        unsafe { if uses_mimalloc(1) { MiMalloc.alloc(layout) } else { System.alloc(layout) } }
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        unsafe { if *HAS_ULIMIT { System.alloc_zeroed(layout) } else { MiMalloc.alloc_zeroed(layout) } }
+        unsafe { if uses_mimalloc(1) { MiMalloc.alloc_zeroed(layout) } else { System.alloc_zeroed(layout) } }
     }
 
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
         unsafe {
-            if *HAS_ULIMIT { System.realloc(block, layout, bytes) } else { MiMalloc.realloc(block, layout, bytes) }
+            if uses_mimalloc(0) { MiMalloc.realloc(block, layout, bytes) } else { System.realloc(block, layout, bytes) }
         }
     }
 
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        unsafe { if *HAS_ULIMIT { System.dealloc(block, layout) } else { MiMalloc.dealloc(block, layout) } }
+        unsafe { if uses_mimalloc(-1) { MiMalloc.dealloc(block, layout) } else { System.dealloc(block, layout) } }
     }
+}
+
+/// Whether mimalloc serves a request that changes the number of blocks by `more_blocks`.
+#[inline]
+fn uses_mimalloc(more_blocks: isize) -> bool {
+    let choice = CHOICE.load(Ordering::Relaxed);
+    choice == MIMALLOC || (choice != SYSTEM && choose(more_blocks))
+}
+
+/// Reading the limits allocates, and so calls this function again.
+#[cold]
+fn choose(more_blocks: isize) -> bool {
+    if CHOICE.swap(CHOOSING, Ordering::Relaxed) == CHOOSING {
+        BLOCKS_OF_CHOOSING.fetch_add(more_blocks, Ordering::Relaxed);
+        return false;
+    }
+    let is_mimalloc = has_room_for_mimalloc() && BLOCKS_OF_CHOOSING.load(Ordering::Relaxed) == 0;
+    CHOICE.store(if is_mimalloc { MIMALLOC } else { SYSTEM }, Ordering::Relaxed);
+    is_mimalloc
+}
+
+fn has_room_for_mimalloc() -> bool {
+    !has_ulimit() && has_ample_memory()
 }
 
 #[cfg(target_os = "linux")]
@@ -74,5 +106,16 @@ pub(crate) async fn keep_purging() {
         tokio::time::sleep(PURGE_DELAY).await;
         // Freeing this block gives up a page. `black_box` keeps the compiler from removing the allocation.
         drop(black_box(Vec::<u8>::with_capacity(OWN_PAGE_BYTES)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn choosing_leaves_no_block_that_would_rule_out_mimalloc() {
+        assert_eq!(BLOCKS_OF_CHOOSING.load(Ordering::Relaxed), 0);
+        assert_eq!(uses_mimalloc(0), has_room_for_mimalloc());
     }
 }

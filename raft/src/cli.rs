@@ -63,6 +63,8 @@ pub use self::application::setting;
 use self::application::{Service, application};
 pub use self::arguments::Endpoints;
 pub use self::program::Program;
+#[doc(hidden)]
+pub use self::serve::allocator::has_ample_memory;
 
 // Their help texts stand with their arguments, because clap shows only one of the two places.
 #[derive(Subcommand)]

@@ -1,6 +1,6 @@
 //! `serve`: runs one node.
 
-mod allocator;
+pub(super) mod allocator;
 mod console;
 mod identity;
 mod join;
@@ -164,7 +164,7 @@ impl Serve {
         // Only `serve` raises the limit: child processes inherit it, and those of `lock` may use `select`, which breaks
         // with a higher one.
         raise_descriptor_limit();
-        allocator::tune(crate::rsm::memory_limit());
+        allocator::tune();
         // Binding before the data is opened reveals a taken address first. Listening comes later, so that clients
         // connect only to a node whose data is usable.
         let socket = bind(&self.listen, &addresses)?;

@@ -4,17 +4,27 @@
 //! thread has a heap of its own, so a node with rows of 8 MiB would come to hold twice the memory that it uses. And
 //! what a burst of small blocks has left free in one heap is of no use to another thread.
 
+use crate::rsm::memory_limit;
+
 /// A node with at least this much memory keeps glibc's defaults, because reusing a block is faster than mapping it.
 const AMPLE_MEMORY_BYTES: u64 = 2 << 30;
 
 /// If one of these environment variables is set, the allocator is left as it is.
 const VARIABLES: [&str; 2] = ["MALLOC_MMAP_THRESHOLD_", "GLIBC_TUNABLES"];
 
-/// Tunes glibc's allocator for this much memory. It has no effect on a binary with another allocator.
-pub(super) fn tune(memory: Option<u64>) {
+/// Whether this process may use so much memory that its allocator can trade some for speed.
+pub fn has_ample_memory() -> bool {
+    little_memory().is_none()
+}
+
+fn little_memory() -> Option<u64> {
+    memory_limit().filter(|memory| *memory < AMPLE_MEMORY_BYTES)
+}
+
+/// Tunes glibc's allocator for the memory of this process. It has no effect on a binary with another allocator.
+pub(super) fn tune() {
     let is_tuned = VARIABLES.iter().any(|name| std::env::var_os(name).is_some());
-    if let Some(memory) = memory
-        && memory < AMPLE_MEMORY_BYTES
+    if let Some(memory) = little_memory()
         && !is_tuned
     {
         set_parameters(memory);
