@@ -86,20 +86,6 @@ impl ConnectionContext {
 /// Serves a connection until it closes. The WebSocket of a peer moves to the runtime `for_peers`, where its messages
 /// do not wait behind the calls of clients.
 pub(super) async fn serve_connection<S>(
-    socket: Socket<S>,
-    info: ConnectionInfo,
-    open: OpenConnection,
-    state: ServerState,
-    for_peers: Option<Handle>,
-) where
-    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
-    let connection = Arc::clone(&open.connection);
-    // Even what is only read and refused takes time, so the whole task is paced.
-    pace::run(|| connection.is_peer(), pin!(serve(socket, info, open, state, for_peers))).await;
-}
-
-async fn serve<S>(
     mut socket: Socket<S>,
     info: ConnectionInfo,
     open: OpenConnection,
@@ -108,21 +94,25 @@ async fn serve<S>(
 ) where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let connection = &open.connection;
+    let connection = Arc::clone(&open.connection);
     let context = Arc::new(ConnectionContext {
         // This adds the quota of the caller's address, and whether the caller may be a peer.
-        state: state.for_connection(connection, &info.extensions),
+        state: state.for_connection(&connection, &info.extensions),
         address: info.local_address.map_or(LocalAddress::Other, Into::into),
-        connection: Arc::clone(connection),
+        connection: Arc::clone(&connection),
         extensions: Arc::new(info.extensions),
     });
-    match speaks_http2(&mut socket, &context).await {
-        #[cfg(feature = "grpc")]
-        Some(true) => Box::pin(http2::serve(socket, context)).await,
-        // Without the feature `grpc`, there is no HTTP/2, whatever the caller speaks.
-        Some(_) => serve_http1(socket, &context, open, for_peers).await,
-        None => {}
-    }
+    let serving = async move {
+        match speaks_http2(&mut socket, &context).await {
+            #[cfg(feature = "grpc")]
+            Some(true) => Box::pin(http2::serve(socket, context)).await,
+            // Without the feature `grpc`, there is no HTTP/2, whatever the caller speaks.
+            Some(_) => serve_http1(socket, &context, open, for_peers).await,
+            None => {}
+        }
+    };
+    // Even what is only read and refused takes time, so the whole task is paced.
+    pace::run(|| connection.is_peer(), pin!(serving)).await;
 }
 
 /// Whether the connection begins with the preface of HTTP/2. The bytes stay available to the protocol. Returns `None`
