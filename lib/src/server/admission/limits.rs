@@ -77,9 +77,9 @@ settings! {
         /// calls. 4,608.
         connections: usize = 4_608,
         /// The memory that all connections take beyond the first 32 KiB of each: for headers of more than 8 KiB, and
-        /// for HTTP/2, which needs another 32 KiB, and 1.5 KiB for each request that it has had open at once. Once
-        /// three quarters are used, new connections of HTTP/2 and such headers are refused. A connection that would
-        /// exceed the whole is closed. 256 MiB.
+        /// for HTTP/2, which needs another 32 KiB, 1.5 KiB for each request that it has had open at once, and 256 bytes
+        /// for each further frame of data in one burst. Once three quarters are used, new connections of HTTP/2 and
+        /// such headers are refused. A connection that would exceed the whole is closed. 256 MiB.
         connection_bytes: usize = 256 << 20,
         /// File descriptors that connections leave to the rest of the process, such as for files and connections to
         /// other servers; at most half of those that the process may open. The files of a node's tables are counted in

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-use super::frame::{self, HEAD_BYTES, HEADERS, SETTINGS};
+use super::frame::{self, DATA, HEAD_BYTES, HEADERS, SETTINGS};
 use super::malformed;
 
 /// A connection that has read this much lets the others have their turn. Tiny frames cost much for their size.
@@ -48,6 +48,7 @@ pub(super) struct Reads {
     has_read: AtomicBool,
     has_long_head: AtomicBool,
     most_unflushed_requests: AtomicUsize,
+    data_frames: AtomicUsize,
 }
 
 impl Reads {
@@ -64,6 +65,16 @@ impl Reads {
     /// The most requests that have begun between two flushes.
     pub(super) fn most_unflushed_requests(&self) -> usize {
         self.most_unflushed_requests.load(Ordering::Relaxed)
+    }
+
+    /// How many frames of data have been read since [`Reads::forget_data_frames`].
+    pub(super) fn data_frames(&self) -> usize {
+        self.data_frames.load(Ordering::Relaxed)
+    }
+
+    /// Notes that all frames of data have been taken from h2.
+    pub(super) fn forget_data_frames(&self) {
+        self.data_frames.store(0, Ordering::Relaxed);
     }
 }
 
@@ -134,6 +145,7 @@ impl<S> FairSocket<S> {
             self.head.clear();
             self.bytes_to_skip = head.payload_bytes;
             match head.kind {
+                DATA => self.count_data(),
                 HEADERS => self.count_request(head.flags),
                 SETTINGS => self.count_settings()?,
                 _ => {}
@@ -141,6 +153,10 @@ impl<S> FairSocket<S> {
         }
         self.bytes_to_skip -= bytes.len();
         Ok(())
+    }
+
+    fn count_data(&self) {
+        self.reads.data_frames.fetch_add(1, Ordering::Relaxed);
     }
 
     fn count_request(&mut self, flags: u8) {
@@ -237,7 +253,7 @@ mod tests {
     async fn settings_are_counted_wherever_the_reads_end() {
         let frame = frame::write;
         // Data that looks like settings does not count.
-        let allowed = [frame(SETTINGS, &[0; 6]), frame(0, &frame(SETTINGS, &[]))].concat().repeat(50);
+        let allowed = [frame(SETTINGS, &[0; 6]), frame(DATA, &frame(SETTINGS, &[]))].concat().repeat(50);
         for size in 1..40 {
             let mut socket = FairSocket::new((), 3);
             socket.count_frames(b"PRI").unwrap();

@@ -1,7 +1,7 @@
 //! Charges what h2 keeps for a connection, and decides when that is too much.
 //!
-//! The tables of h2 grow to the most streams that a connection has had at once, and never shrink. They grow while h2
-//! reads, so the charge follows each turn of reading. Only closing the connection frees them.
+//! The tables of h2 grow to the most streams and frames that a connection has had at once, and never shrink. They grow
+//! while h2 reads, so the charge follows each turn of reading. Only closing the connection frees them.
 
 use std::sync::Arc;
 
@@ -14,6 +14,9 @@ const FIRST_STREAMS: usize = 8;
 /// The places of one stream in the tables: its state, and its frames in both directions.
 const STREAM_BYTES: usize = 1_536;
 
+/// The place of a frame of data that waits to be taken from h2. On the wire, it may have only ten bytes.
+const FRAME_BYTES: usize = 256;
+
 /// The head of a request that spans several frames is kept in parts until its end.
 const LONG_HEAD_BYTES: usize = 128 << 10;
 
@@ -21,14 +24,18 @@ const LONG_HEAD_BYTES: usize = 128 << 10;
 #[derive(Clone, Copy, Default)]
 pub(super) struct Demand {
     pub(super) streams: usize,
+    /// The frames of data in one turn of reading.
+    pub(super) data_frames: usize,
     pub(super) has_long_head: bool,
 }
 
 impl Demand {
     fn bytes(self) -> usize {
-        let more_streams = self.streams.next_power_of_two().saturating_sub(FIRST_STREAMS);
+        let streams = self.streams.next_power_of_two().max(FIRST_STREAMS);
+        // The bytes of a stream include the places for its head and one frame of data.
+        let more_frames = (self.streams + self.data_frames).next_power_of_two().saturating_sub(2 * streams);
         let head_bytes = if self.has_long_head { LONG_HEAD_BYTES } else { 0 };
-        FIRST_BYTES + more_streams * STREAM_BYTES + head_bytes
+        FIRST_BYTES + (streams - FIRST_STREAMS) * STREAM_BYTES + more_frames * FRAME_BYTES + head_bytes
     }
 }
 
@@ -75,7 +82,7 @@ mod tests {
     use crate::memory::Holding;
 
     fn streams(streams: usize) -> Demand {
-        Demand { streams, has_long_head: false }
+        Demand { streams, data_frames: streams, has_long_head: false }
     }
 
     #[test]
@@ -86,7 +93,9 @@ mod tests {
             (500, streams(256), false, false),
             (500, streams(256), true, true),
             (700, streams(256), true, false),
-            (700, Demand { streams: 1, has_long_head: true }, false, false),
+            (700, Demand { has_long_head: true, ..streams(1) }, false, false),
+            (0, Demand { data_frames: 2_000, ..streams(1) }, true, true),
+            (700, Demand { data_frames: 2_000, ..streams(1) }, true, false),
             (2_000, streams(8), false, true),
         ] {
             let budget = Budget::new(Holding::Connections, 1 << 20);

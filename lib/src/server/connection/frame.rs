@@ -4,6 +4,7 @@
 pub(super) const HEAD_BYTES: usize = 9;
 
 /// Types of frames.
+pub(super) const DATA: u8 = 0;
 pub(super) const HEADERS: u8 = 1;
 pub(super) const RST_STREAM: u8 = 3;
 pub(super) const SETTINGS: u8 = 4;

@@ -5,7 +5,7 @@
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -182,8 +182,15 @@ impl Requests {
             if !self.has_room() {
                 return Poll::Ready(refuse_rest(http, accepted, task));
             }
-            let Some((request, sender)) = ready!(accepted) else { return Poll::Ready(Ok(())) };
-            self.begin(request, sender);
+            match accepted {
+                Poll::Ready(Some((request, sender))) => self.begin(request, sender),
+                Poll::Ready(None) => return Poll::Ready(Ok(())),
+                Poll::Pending => {
+                    // Each request has an inbox by now, which has taken its frames.
+                    self.reads.forget_data_frames();
+                    return Poll::Pending;
+                }
+            }
         }
     }
 
@@ -194,7 +201,9 @@ impl Requests {
         // A stream whose response is complete stays in h2 until its last piece has been written.
         let active = self.reads.most_unflushed_requests().max(open + self.pending_writes.count());
         let streams = active.min(streams_max) + self.refused.min(streams_max);
-        self.footprint.update(Demand { streams, has_long_head: self.reads.has_long_head() }, open > 0)
+        let demand =
+            Demand { streams, data_frames: self.reads.data_frames(), has_long_head: self.reads.has_long_head() };
+        self.footprint.update(demand, open > 0)
     }
 
     /// Moves the frames that h2 has just read into the inboxes of their requests.

@@ -42,11 +42,13 @@ pub(super) enum Act {
     LongHeads,
     /// Connections of HTTP/2 that send a thousand small requests at once, and stay open.
     Bursts,
+    /// Connections of HTTP/2 that send a frame for each byte of a body, and stay open.
+    TinyFrames,
     /// WebSockets that send short batches of thousands of mistakes, and do not read the errors.
     JunkBatches,
 }
 
-pub(super) const ACTS: [Act; 12] = [
+pub(super) const ACTS: [Act; 13] = [
     Act::Shapes,
     Act::PaddedGzip,
     Act::LongAnswer,
@@ -58,6 +60,7 @@ pub(super) const ACTS: [Act; 12] = [
     Act::IdleSockets,
     Act::LongHeads,
     Act::Bursts,
+    Act::TinyFrames,
     Act::JunkBatches,
 ];
 
@@ -85,7 +88,8 @@ impl Caller {
             Act::UnfinishedFrames => self.leave_frames_unfinished().await,
             Act::IdleSockets => self.leave_sockets_idle().await,
             Act::LongHeads => self.send_long_heads().await,
-            Act::Bursts => self.send_bursts().await,
+            Act::Bursts => self.send_bursts(&wire::many_requests()).await,
+            Act::TinyFrames => self.send_bursts(&wire::tiny_frames()).await,
             Act::JunkBatches => self.send_junk_batches().await,
         }
     }
@@ -275,8 +279,8 @@ impl Caller {
         require_refusal(&outcomes, "calls of batches")
     }
 
-    async fn send_bursts(&self) -> Verdict {
-        let bursts = join_all((0..self.megabytes).map(|_| wire::send_burst(self.node))).await;
+    async fn send_bursts(&self, frames: &[u8]) -> Verdict {
+        let bursts = join_all((0..self.megabytes).map(|_| wire::send_burst(self.node, frames))).await;
         let has = |expected| bursts.iter().flatten().any(|(burst, _)| *burst == expected);
         match (has(Burst::Kept), has(Burst::Closed)) {
             (true, true) => Ok(()),

@@ -161,17 +161,30 @@ pub(super) enum Burst {
     Closed,
 }
 
-/// Sends a thousand requests of HTTP/2 for a page that does not exist, in one write.
-pub(super) async fn send_burst(node: SocketAddr) -> io::Result<(Burst, TcpStream)> {
-    const HEADERS: u8 = 1;
-    const PING: u8 = 6;
-    let mut frames = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec();
-    for stream in (1_u32..).step_by(2).take(1_000) {
-        // The whole request is three entries of the static table: `GET`, `http` and `/index.html`.
-        frames.extend([&[0, 0, 3, HEADERS, 5][..], &stream.to_be_bytes(), b"\x82\x86\x85"].concat());
-    }
+/// Types of frames in HTTP/2.
+const DATA: u8 = 0;
+const HEADERS: u8 = 1;
+const PING: u8 = 6;
+
+/// The frames of a thousand requests for a page that does not exist.
+pub(super) fn many_requests() -> Vec<u8> {
+    // The whole request is three entries of the static table: `GET`, `http` and `/index.html`.
+    let request = |stream: u32| [&[0, 0, 3, HEADERS, 5][..], &stream.to_be_bytes(), b"\x82\x86\x85"].concat();
+    (1..).step_by(2).take(1_000).flat_map(request).collect()
+}
+
+/// The frames of a `POST` to that page, with one for each of the 3,000 bytes of its body.
+pub(super) fn tiny_frames() -> Vec<u8> {
+    let head = [&[0, 0, 3, HEADERS, 4, 0, 0, 0, 1][..], b"\x83\x86\x85"].concat();
+    let byte = |flags: u8| [0, 0, 1, DATA, flags, 0, 0, 0, 1, b' '];
+    [head, byte(0).repeat(2_999), byte(1).to_vec()].concat()
+}
+
+/// Opens a connection of HTTP/2, and sends these frames in one write.
+pub(super) async fn send_burst(node: SocketAddr, frames: &[u8]) -> io::Result<(Burst, TcpStream)> {
+    let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     let mut socket = connect(node).await?;
-    socket.write_all(&frames).await?;
+    socket.write_all(&[preface, frames].concat()).await?;
     let answers_ping = async {
         // The node has read the burst by the time that it answers or refuses its first request.
         read_frames_until(&mut socket, |_, stream| stream != 0).await?;
