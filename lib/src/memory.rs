@@ -18,6 +18,7 @@ pub(crate) use self::budget::without_spare_room;
 pub(crate) use self::budget::{Budget, Holding, Reservation};
 #[cfg(feature = "server")]
 pub(crate) use self::budget::{NoRoom, Shortage, UNCOUNTED_BYTES};
+use crate::error::{RpcError, RpcResult};
 
 /// The budgets that the calls of one caller draw on: those of all clients, of the peers, or of one IP address.
 #[derive(Debug)]
@@ -39,6 +40,21 @@ pub(crate) struct Memory {
     pub(crate) streams: Arc<Budget>,
     /// Replies and items that their callers have not read yet.
     pub(crate) replies: Arc<Budget>,
+    /// The longest JSON of one reply, or of one item of a stream.
+    pub(crate) reply_bytes_max: usize,
     /// The longest answer to a query that is worth encoding.
     pub(crate) answer_bytes_max: usize,
+}
+
+/// Refuses a reply or an item before a protocol makes its copies of it, which no budget counts yet.
+#[inline]
+pub(crate) fn check_reply(json: &[u8], bytes_max: usize) -> RpcResult<()> {
+    if json.len() <= bytes_max { Ok(()) } else { Err(long_reply(bytes_max)) }
+}
+
+#[cold]
+fn long_reply(bytes_max: usize) -> RpcError {
+    let message = format!("the reply would exceed {bytes_max} bytes, the limit of this server: ask for a part of it");
+    // The call has run. Only its reply is withheld.
+    RpcError::resource_exhausted(message).maybe_executed()
 }

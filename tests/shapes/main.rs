@@ -179,7 +179,7 @@ fn forget_budget(limits: Limits) -> Limits {
         Some("connections") => limits.connection_bytes(UNLIMITED),
         Some("decoded") => limits.decoded_bytes(UNLIMITED),
         Some("streams") => limits.total_stream_bytes(UNLIMITED),
-        Some("replies") => limits.unread_reply_bytes(UNLIMITED).reply_bytes(UNLIMITED),
+        Some("replies") => limits.unread_reply_bytes(UNLIMITED).reply_bytes(UNLIMITED).single_reply_bytes(UNLIMITED),
         Some(other) => panic!("there is no budget `{other}`"),
     }
 }

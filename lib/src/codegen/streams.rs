@@ -18,6 +18,7 @@ use super::stream_memory::StreamMemory;
 use crate::call::{CallContext, LAST_EVENT_ID};
 use crate::error::{RpcError, RpcResult};
 use crate::handler::panic_error;
+use crate::memory::check_reply;
 use crate::rpc::RpcClient;
 use crate::stream::{HAS_NEXT_ITEM, RpcStream, StreamItem};
 
@@ -167,7 +168,8 @@ fn put_into_slot<T: Send + 'static>(
     if let Some(slot) = context.stream.take() {
         // The deadline was for the call, which has ended.
         context.deadline = None;
-        let memory = KeptMemory { next_item: memory.sibling(), _arguments: memory };
+        let item_bytes_max = context.memory.as_ref().map_or(usize::MAX, |memory| memory.reply_bytes_max);
+        let memory = KeptMemory { next_item: memory.sibling(), _arguments: memory, item_bytes_max };
         slot.put(Box::pin(Encoded { method, items: Some(items), encode, memory, context: Some(context) }));
     }
 }
@@ -187,15 +189,19 @@ struct Encoded<T, E> {
 struct KeptMemory {
     _arguments: StreamMemory,
     next_item: StreamMemory,
+    item_bytes_max: usize,
 }
 
 impl KeptMemory {
-    /// Passes on an item of a stream that now has this `size_hint`. Fails if there is no room for its next item.
+    /// Passes on an item of a stream that now has this `size_hint`. Fails if it is too long, or if there is no room for
+    /// the next one.
     ///
     /// A producer of [`generate`](crate::stream::generate) may have made that one already, and waits with it for as
     /// long as the caller does not read. Its size is not known before it is encoded, so it counts like this one.
     fn after_item(&mut self, item: StreamItem, size_hint: (usize, Option<usize>)) -> RpcResult<StreamItem> {
-        let bytes = if size_hint == HAS_NEXT_ITEM { item.json.as_ref().map_or(0, Bytes::len) } else { 0 };
+        let json = item.json.as_deref().unwrap_or_default();
+        check_reply(json, self.item_bytes_max)?;
+        let bytes = if size_hint == HAS_NEXT_ITEM { json.len() } else { 0 };
         self.next_item.resize(bytes).map_err(RpcError::maybe_executed)?;
         Ok(item)
     }

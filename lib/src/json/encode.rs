@@ -59,7 +59,7 @@ pub(crate) fn typed<T: Serialize + DeserializeOwned>(message: &T) -> Result<Stri
 
 /// Encodes a message into `buffer`, which must be empty, for a receiver that decodes it as the same type. Fails for a
 /// value that JSON cannot hold, such as NaN or `Some(None)`, unless the type's own decoding restores it. Also fails
-/// for a list or a map that goes on beyond `bytes_max`.
+/// for a list, a map or a string that goes on beyond `bytes_max`.
 #[inline]
 pub(crate) fn typed_into<T: Serialize + DeserializeOwned>(
     message: &T,

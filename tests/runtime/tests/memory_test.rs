@@ -222,6 +222,20 @@ async fn a_long_batch_is_refused_as_a_whole_while_errors_pile_up_unread() {
 }
 
 #[tokio::test]
+async fn a_long_reply_or_item_is_refused_but_not_several_shorter_ones() {
+    let (_, client) = start(Limits::default().single_reply_bytes(10_000)).await;
+    let holder = HolderStub::new(client);
+    let texts = futures_util::future::join_all([9_000, 11_000, 9_000].map(|length| holder.text(length))).await;
+    assert!(texts[0].is_ok() && texts[2].is_ok());
+    let item = holder.repeat(11_000, false).await.unwrap().next().await.unwrap();
+    for refused in [&texts[1], &item] {
+        let error = refused.as_ref().unwrap_err();
+        assert_eq!(error.code(), Code::ResourceExhausted);
+        assert!(error.message().contains("10000 bytes"), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn pages_are_refused_while_their_copies_are_unread() {
     let server = HttpServer::new(HolderServer::new(Hands)).json_endpoint("report", || "r".repeat(60_000));
     let mut service = server.metrics(|_| {}).into_service();

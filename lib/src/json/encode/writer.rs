@@ -28,8 +28,8 @@ fn room_for(text: &str) -> usize {
 }
 
 /// The JSON of a message, written to an empty buffer. Also returns whether a value may have been lost: NaN, infinity
-/// and `Some(None)` are all written as null. It stops in a list or a map once it has more than `bytes_max`, with an
-/// error of the kind `OutOfMemory`.
+/// and `Some(None)` are all written as null. It stops in a list, a map or a string that goes beyond `bytes_max`,
+/// with an error of the kind `OutOfMemory`.
 #[inline]
 pub(super) fn write<T: Serialize>(message: &T, buffer: String, bytes_max: usize) -> Result<(String, bool)> {
     // This asks whether the linked serde_json still marks raw JSON with the private name that this writer looks for.
@@ -88,7 +88,7 @@ impl Writer {
             text.bytes().fold(false, |any, byte| any | (byte < b' ') | (byte == b'"') | (byte == b'\\'));
         self.out.reserve(room_for(text));
         if needs_escapes {
-            return self.by_serde(text);
+            return serde_json::to_writer(Bounded(self), text);
         }
         self.out.push(b'"');
         self.out.extend_from_slice(text.as_bytes());
@@ -97,7 +97,12 @@ impl Writer {
 
     #[inline]
     fn check_size(&self) -> Result<()> {
-        if self.out.len() > self.bytes_max { Err(Error::io(io::ErrorKind::OutOfMemory.into())) } else { Ok(()) }
+        self.check_room(0).map_err(Error::io)
+    }
+
+    #[inline]
+    fn check_room(&self, more_bytes: usize) -> io::Result<()> {
+        if self.out.len() + more_bytes > self.bytes_max { Err(io::ErrorKind::OutOfMemory.into()) } else { Ok(()) }
     }
 
     /// Writes the name of a field or a variant.
@@ -119,6 +124,27 @@ impl Writer {
     fn parts(&mut self, begin: &str, end: &'static str) -> Result<Parts<'_>> {
         self.write(begin)?;
         Ok(Parts { writer: self, end, is_first: true })
+    }
+}
+
+/// Takes a string with escapes, which can make it six times as long.
+struct Bounded<'a>(&'a mut Writer);
+
+impl io::Write for Bounded<'_> {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_all(bytes).map(|()| bytes.len())
+    }
+
+    #[inline]
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.0.check_room(bytes.len())?;
+        self.0.out.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -161,6 +187,7 @@ impl<'a> Serializer for &'a mut Writer {
     /// Writes a string in quotes. Raw JSON, such as a `RawValue`, also arrives as a string: `is_verbatim` announces it,
     /// and it is copied as it is.
     fn serialize_str(self, text: &str) -> Result<()> {
+        self.check_room(text.len()).map_err(Error::io)?;
         if self.is_verbatim {
             self.is_verbatim = false;
             self.out.reserve(room_for(text));

@@ -50,6 +50,9 @@ settings! {
         /// Bytes of one reply, and of all replies to one batch. Once a batch exceeds the limit, its remaining calls are
         /// refused, and those that are under way and read-only are given up. 64 MiB.
         reply_bytes: usize = 64 << 20,
+        /// Bytes of JSON in one reply, or in one item of a stream. A server with little memory needs this below
+        /// `reply_bytes`, because a reply exists in up to four forms on its way to the socket. No limit of its own.
+        single_reply_bytes: usize = usize::MAX,
         /// Bytes of all replies that their callers have not read yet. The last quarter is reserved for replies of up to
         /// 64 KiB. A single reply that exceeds the rest is still sent, and counts as half of this limit. 96 MiB.
         unread_reply_bytes: usize = 96 << 20,

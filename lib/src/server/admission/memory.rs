@@ -32,6 +32,8 @@ impl Memory {
             connections: Arc::clone(&clients.connections),
             streams: Arc::clone(&clients.streams),
             replies: Arc::clone(&clients.replies),
+            // A peer must learn how a command has ended. It applies its own limit to its caller.
+            reply_bytes_max: usize::MAX,
             ..Self::with_bodies(limits, limits.total_peer_body_bytes, None)
         }
     }
@@ -48,7 +50,8 @@ impl Memory {
             decoded: budget(Holding::DecodedArguments, room_for(0, limits.decoded_bytes)),
             decoded_bytes_max: limits.decoded_bytes,
             streams: budget(Holding::Streams, limits.total_stream_bytes),
-            answer_bytes_max: limits.reply_bytes.min(replies.limit_for_large()),
+            reply_bytes_max: limits.single_reply_bytes,
+            answer_bytes_max: limits.reply_bytes.min(limits.single_reply_bytes).min(replies.limit_for_large()),
             replies,
         }
     }
@@ -68,6 +71,7 @@ impl Memory {
             decoded_bytes_max: self.decoded_bytes_max,
             streams: share(&self.streams, 0),
             replies: share(&self.replies, limits.reply_bytes),
+            reply_bytes_max: self.reply_bytes_max,
             answer_bytes_max: self.answer_bytes_max,
         }
     }

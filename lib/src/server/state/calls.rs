@@ -16,6 +16,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::Span;
+use traitwire_schema::MethodDescriptor;
 
 use super::callers::quota_exceeded;
 use super::{ServerState, Shared, shutting_down};
@@ -23,7 +24,7 @@ use crate::call::{Call, deadline_after};
 use crate::error::{RpcError, RpcResult};
 use crate::handler::RunningHandler;
 use crate::log::Excerpt;
-use crate::memory::UNCOUNTED_BYTES;
+use crate::memory::{UNCOUNTED_BYTES, check_reply};
 use crate::server::admission::limits::Limits;
 use crate::server::pace;
 use crate::server::pages::metrics::MeasuredCall;
@@ -46,6 +47,8 @@ const BODIES_PER_DECODING_THREAD: usize = 4;
 /// A call that the server has admitted or refused.
 pub(in crate::server) struct ServerCall {
     handler: RunningHandler,
+    method: Option<&'static MethodDescriptor>,
+    reply_bytes_max: usize,
     measured: Option<MeasuredCall>,
     /// Where to note a success, if it would be the first of its connection.
     first_success: Option<Arc<AtomicBool>>,
@@ -90,7 +93,14 @@ struct CallPermits {
 /// A call that does not count in the metrics.
 impl From<RunningHandler> for ServerCall {
     fn from(handler: RunningHandler) -> Self {
-        Self { handler, measured: None, first_success: None, pacing: Pacing::Never }
+        Self {
+            handler,
+            method: None,
+            reply_bytes_max: usize::MAX,
+            measured: None,
+            first_success: None,
+            pacing: Pacing::Never,
+        }
     }
 }
 
@@ -98,7 +108,12 @@ impl Future for ServerCall {
     type Output = RpcResult<Bytes>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<RpcResult<Bytes>> {
-        let result = ready!(self.poll_handler(context));
+        let mut result = ready!(self.poll_handler(context));
+        if let Ok(reply) = &result
+            && let Err(error) = check_reply(reply, self.reply_bytes_max)
+        {
+            result = Err(error.for_method(self.method));
+        }
         if let Some(measured) = self.measured.take() {
             measured.end(&result);
         }
@@ -117,7 +132,11 @@ impl ServerState {
     pub(in crate::server) fn call(&self, call: Call) -> ServerCall {
         let measured = self.shared.metrics.as_ref().map(|metrics| metrics.begin(call.descriptor));
         let first_success = self.has_succeeded.as_ref().filter(|flag| !flag.load(Ordering::Relaxed)).cloned();
-        ServerCall { handler: self.admit(call), measured, first_success, pacing: Pacing::Never }
+        let method = call.descriptor;
+        let is_for_peers = self.is_for_peers(&call.method);
+        let reply_bytes_max = self.memory(is_for_peers).reply_bytes_max;
+        let handler = self.admit(call, is_for_peers);
+        ServerCall { handler, method, reply_bytes_max, measured, first_success, pacing: Pacing::Never }
     }
 
     /// Whether all layers show the caller of `call` its tool.
@@ -133,7 +152,7 @@ impl ServerState {
 
     /// Starts the handler of a call, which holds the call's permits until it ends. If the call is refused, the result
     /// is a handler that has failed already.
-    fn admit(&self, mut call: Call) -> RunningHandler {
+    fn admit(&self, mut call: Call, is_for_peers: bool) -> RunningHandler {
         // `for_method` adjusts what the error says about execution: nothing, if the method is read-only.
         let refuse = |error: RpcError| RunningHandler::failed(error.for_method(call.descriptor));
         if call.method.starts_with('_') || call.method.starts_with("rpc.") {
@@ -151,7 +170,6 @@ impl ServerState {
         {
             call.deadline = method.timeout_ms.and_then(|ms| deadline_after(Duration::from_millis(ms)));
         }
-        let is_for_peers = self.is_for_peers(&call.method);
         call.memory = Some(Arc::clone(self.memory(is_for_peers)));
         match self.take_permits(&call, is_for_peers) {
             Ok(permits) if blocks_runtime(&call, is_for_peers) && self.mount.may_change_threads() => {

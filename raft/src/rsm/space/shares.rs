@@ -30,6 +30,13 @@ const CONNECTIONS_PART: u64 = 12;
 /// check of arguments may hold them up to three times.
 const DECODED_PART: u64 = 24;
 
+/// One reply takes at most this part of the memory. It exists as a value, as JSON, in Protobuf and in base64, and
+/// several threads can each have one in the making.
+const REPLY_PART: u64 = 24;
+
+/// Any node can send the largest row of a table, and the largest report of a watch.
+const REPLY_BYTES_MIN: usize = 20 << 20;
+
 /// What open streams keep takes at most this part of the memory.
 const STREAMS_PART: u64 = 12;
 
@@ -91,6 +98,7 @@ pub(crate) fn server_limits(memory: Option<u64>) -> Limits {
         .total_body_bytes(usual.total_body_bytes.min(divided(memory, COMMANDS_PART)))
         .total_peer_body_bytes(usual.total_peer_body_bytes.min(peer_body_bytes))
         .unread_reply_bytes(usual.unread_reply_bytes.min(divided(flexible, UNREAD_PART)))
+        .single_reply_bytes(divided(memory, REPLY_PART).max(REPLY_BYTES_MIN))
         .http2_request_bytes(usual.http2_request_bytes.min(divided(flexible, HTTP2_PART)))
         .decoded_bytes(usual.decoded_bytes.min(divided(memory, DECODED_PART)))
         .total_stream_bytes(usual.total_stream_bytes.min(divided(memory, STREAMS_PART)))
@@ -158,6 +166,12 @@ mod tests {
             assert_eq!((it.streams, it.connections), (streams, connections), "{memory_mib:?}");
             assert_eq!(it.concurrent_calls, calls, "{memory_mib:?}");
         }
+    }
+
+    #[test]
+    fn a_small_node_sends_shorter_replies() {
+        let mebibytes = [256, 512, 1_536].map(|mib| server_limits(Some(mib * MIB)).single_reply_bytes >> 20);
+        assert_eq!(mebibytes, [20, 21, 64]);
     }
 
     #[test]

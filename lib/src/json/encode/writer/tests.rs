@@ -119,3 +119,12 @@ fn the_fields_after_a_long_string_do_not_double_the_buffer() {
         assert!(json.capacity() < json.len() + json.len() / 8, "{} bytes hold {}", json.capacity(), json.len());
     }
 }
+
+#[test]
+fn a_string_is_not_written_beyond_the_limit() {
+    for (letter, count, fits) in [("x", 900, true), ("x", 1_100, false), ("\u{1}", 150, true), ("\u{1}", 200, false)] {
+        let written = write(&letter.repeat(count), String::new(), 1_000);
+        let error_kind = written.err().map(|error| error.io_error_kind());
+        assert_eq!(error_kind, (!fits).then_some(Some(std::io::ErrorKind::OutOfMemory)), "{count} of {letter:?}");
+    }
+}

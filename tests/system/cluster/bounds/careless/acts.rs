@@ -24,7 +24,7 @@ pub(super) enum Act {
     /// Ordinary and oversized messages of each shape, by each protocol.
     Shapes,
     PaddedGzip,
-    /// A query whose answer would not fit in the memory.
+    /// Calls whose replies would not fit in the memory.
     LongAnswer,
     /// Calls whose handlers keep large arguments.
     SlowCalls,
@@ -139,8 +139,10 @@ impl Caller {
     }
 
     async fn ask_for_long_answer(&self) -> Verdict {
-        let Some(message) = self.service.long_answer(self.megabytes) else { return Ok(()) };
-        require_refusal(&[message.call(self.node, Json::Post).await], "the answer of")
+        for (message, refusal) in self.service.long_answers(self.megabytes) {
+            require_refusal(&[message.call(self.node, Json::Post).await], refusal)?;
+        }
+        Ok(())
     }
 
     async fn make_slow_calls(&self) -> Verdict {

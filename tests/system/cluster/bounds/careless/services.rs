@@ -133,10 +133,18 @@ impl Service {
         }
     }
 
-    /// A query whose answer takes a sixth of `megabytes` as a value, and all of them as JSON.
-    pub(super) fn long_answer(self, megabytes: usize) -> Option<Message> {
-        let arguments = json!({ "count": megabytes * 1_000 / 6 });
-        (self == Self::Shapes).then(|| Message::query("shapes.texts", arguments.to_string()))
+    /// Calls whose replies are too long, each with a part of its refusal. The list takes a sixth of `megabytes` as a
+    /// value, and all of them as JSON. The others are one text each.
+    pub(super) fn long_answers(self, megabytes: usize) -> Vec<(Message, &'static str)> {
+        if self != Self::Shapes {
+            return Vec::new();
+        }
+        let query = |method, arguments: serde_json::Value| Message::query(method, arguments.to_string());
+        vec![
+            (query("shapes.texts", json!({ "count": megabytes * 1_000 / 6 })), "the answer of"),
+            (query("shapes.text", json!({ "id": "", "bytes": 30_000_000 })), "the answer of"),
+            (query("plain.download", json!({ "bytes": 30_000_000 })), "the reply would exceed"),
+        ]
     }
 
     /// A call that keeps about five megabytes of decoded arguments for a few seconds.
