@@ -11,6 +11,7 @@
 mod backup_tests;
 mod change;
 mod events;
+pub(crate) mod key_set;
 mod leases;
 mod reflected;
 mod scans;
@@ -104,7 +105,7 @@ impl KvState {
     pub(crate) fn few_keys(&self, ranges: &[KeyRange], bytes_max: usize) -> Option<BTreeMap<&str, Found<'_>>> {
         let mut keys = BTreeMap::new();
         let mut bytes = 0;
-        for range in watchers::or_all(ranges) {
+        for range in key_set::or_all(ranges) {
             for key in self.names_in(range, None) {
                 let found = self.store.find(key)?;
                 bytes += KEY_OVERHEAD_BYTES + key.len() + found.value.len();

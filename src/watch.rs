@@ -14,6 +14,7 @@ pub use traitwire_raft::WatchPermit;
 use crate::rules;
 use crate::services::kv::KeyRange;
 use crate::services::watch::{Change, ChangeKind, Changes, KvWatch, check_ranges, future_revision};
+use crate::state::key_set::KeySet;
 use crate::state::{Events, KvState, Page, View, Watcher};
 use crate::store::Found;
 
@@ -138,12 +139,13 @@ impl<S: ReadState> Watching<S> {
         // A node allows only a few copies. This waits for a place, and `begin` then makes the copy.
         let begin = self.events.scan().await?;
         let (revision, scan) = look(&*self.node, |revision, state| (revision, begin(state.store(), revision)))?;
+        let keys = KeySet::new(ranges);
         // Only the first report has `restart`, and only the last one a revision.
         let mut restart = true;
         let mut changes = Vec::new();
         let mut bytes = 0;
         while let Some(part) = scan.next_part()? {
-            for (key, found) in part.entries().filter(|(key, _)| KeyRange::any_contains(ranges, key)) {
+            for (key, found) in part.entries().filter(|(key, _)| keys.contains(key)) {
                 bytes += key.len() + found.value.len();
                 changes.push(current_key(key, found));
                 if bytes >= INITIAL_BYTES {

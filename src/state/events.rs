@@ -15,6 +15,7 @@ use traitwire_raft::rsm::{EventLog, events_gone};
 
 use super::change::{Event, Head};
 use super::json_bytes;
+use super::key_set::{ChangedKeys, KeySet};
 use super::scans::{Scan, Scans};
 use super::watchers::{Inbox, Watchers};
 use crate::rules;
@@ -54,7 +55,7 @@ pub struct Events {
 #[derive(Debug)]
 pub struct Watcher {
     events: Arc<Events>,
-    view: Arc<View>,
+    view: Arc<Filter>,
     inbox: Arc<Inbox>,
     page_bytes_max: usize,
 }
@@ -68,6 +69,13 @@ pub struct View {
     pub previous: bool,
 }
 
+/// A [`View`] in the form in which it is applied.
+#[derive(Debug, PartialEq)]
+struct Filter {
+    keys: Arc<KeySet>,
+    previous: bool,
+}
+
 /// The kept changes and their watchers, under one lock.
 #[derive(Default)]
 struct Ring {
@@ -76,7 +84,7 @@ struct Ring {
     unannounced_bytes: usize,
     watchers: Watchers,
     /// The views of those that want previous values.
-    with_previous: Vec<Arc<View>>,
+    with_previous: Vec<Arc<Filter>>,
     /// The latest pages, so that watchers with the same view share them.
     pages: VecDeque<SharedPage>,
 }
@@ -86,7 +94,7 @@ struct SharedPage {
     /// The revision of its first change.
     first: u64,
     /// Weak, because a view can be large, and is charged only to its watcher.
-    view: Weak<View>,
+    view: Weak<Filter>,
     bytes: usize,
     page: Page,
 }
@@ -111,17 +119,14 @@ impl Events {
     /// The oldest changes are dropped to make room. To displace fewer of them, a very large revision keeps only the
     /// previous values that a watcher has asked for.
     pub(super) fn add(&self, changes: &mut Vec<Event>) {
-        if changes.is_empty() {
-            return;
-        }
+        let Some(&Event { revision, .. }) = changes.first() else { return };
         let mut ring = self.ring.lock();
-        let is_large = changes.iter().map(Event::bytes).sum::<usize>() > REVISION_BYTES_MAX;
-        for mut event in changes.drain(..) {
-            if is_large && !ring.wants_previous(event.key()) {
-                event.drop_previous();
-            }
+        if changes.iter().map(Event::bytes).sum::<usize>() > REVISION_BYTES_MAX {
+            ring.drop_unwanted_previous(changes);
+        }
+        ring.watchers.notify(changes.iter().map(Event::key), revision);
+        for event in changes.drain(..) {
             ring.unannounced_bytes += event.bytes();
-            ring.watchers.notify(event.key(), event.revision);
             ring.log.push(event.revision, event.head, event.text);
         }
         ring.log.trim(KEPT_BYTES_MAX);
@@ -161,10 +166,10 @@ impl Events {
     pub fn watch(self: &Arc<Self>, view: View, after: u64) -> RpcResult<Watcher> {
         // A new inbox starts out notified, so that the watcher first reads the changes that are already kept.
         let inbox = Inbox::after(after);
+        let view = Arc::new(Filter { keys: Arc::new(KeySet::new(&view.ranges)), previous: view.previous });
         let mut ring = self.ring.lock();
         ring.check(after)?;
-        ring.watchers.add(&view.ranges, &inbox);
-        let view = Arc::new(view);
+        ring.watchers.add(&view.keys, &inbox);
         if view.previous {
             ring.with_previous.push(view.clone());
         }
@@ -181,9 +186,15 @@ impl Events {
 }
 
 impl Ring {
-    /// Whether any watcher of a key has asked for previous values.
-    fn wants_previous(&self, key: &str) -> bool {
-        self.with_previous.iter().any(|view| KeyRange::any_contains(&view.ranges, key))
+    /// Drops the previous values of the keys whose watchers have not asked for them.
+    #[cold]
+    fn drop_unwanted_previous(&self, changes: &mut [Event]) {
+        let asked_for = self.with_previous.iter().map(|view| &*view.keys);
+        let wanted = ChangedKeys::new(changes.iter().map(Event::key)).within(asked_for);
+        let is_wanted: Vec<_> = changes.iter().map(|event| wanted.has_key(event.key().as_bytes())).collect();
+        for (event, _) in changes.iter_mut().zip(is_wanted).filter(|(_, is_wanted)| !is_wanted) {
+            event.drop_previous();
+        }
     }
 
     /// Fails if the changes after a revision are no longer all there.
@@ -253,9 +264,9 @@ impl Watcher {
     }
 }
 
-impl View {
+impl Filter {
     fn shows(&self, event: &Event<&str>) -> bool {
-        KeyRange::any_contains(&self.ranges, event.key())
+        self.keys.contains(event.key())
     }
 }
 
@@ -263,18 +274,18 @@ impl Ring {
     /// The page that begins with the first change that `view` shows at revision `first` or later; `None` if there is no
     /// such change. The page is cached if it has several watchers. Fails if the view needs a previous value that was
     /// freed, or if the page would have more than `bytes_max`.
-    fn page(&mut self, view: &Arc<View>, first: u64, bytes_max: usize) -> RpcResult<Option<Page>> {
+    fn page(&mut self, view: &Arc<Filter>, first: u64, bytes_max: usize) -> RpcResult<Option<Page>> {
         let Some(Event { revision: first, .. }) = self.since(first).find(|event| view.shows(event)) else {
             return Ok(None);
         };
         let is_same_view =
-            |other: &Weak<View>| other.upgrade().is_some_and(|other| Arc::ptr_eq(&other, view) || other == *view);
+            |other: &Weak<Filter>| other.upgrade().is_some_and(|other| Arc::ptr_eq(&other, view) || other == *view);
         let shared = self.pages.iter().find(|shared| shared.first == first && is_same_view(&shared.view));
         if let Some(SharedPage { page, .. }) = shared {
             return Ok(Some(page.clone()));
         }
         // The number of watchers of the most watched of these ranges, including this one.
-        let watchers = self.watchers.count(&view.ranges);
+        let watchers = self.watchers.count(&view.keys);
         let mut changes = Vec::new();
         let mut bytes = 0;
         // This differs from `bytes` by escapes, and by previous values that the view leaves out.
@@ -322,7 +333,7 @@ impl Ring {
 impl Drop for Watcher {
     fn drop(&mut self) {
         let mut ring = self.events.ring.lock();
-        ring.watchers.remove(&self.view.ranges, &self.inbox);
+        ring.watchers.remove(&self.view.keys, &self.inbox);
         if self.view.previous {
             ring.with_previous.retain(|view| !Arc::ptr_eq(view, &self.view));
         }

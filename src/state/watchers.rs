@@ -1,12 +1,26 @@
 //! The watchers of each key, so that a change wakes no others.
+//!
+//! A command waits while its watchers are found. So that must never take its keys times their ranges, since there can
+//! be thousands of both.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, HashMap};
+use std::hash::Hash;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::Notify;
 
-use crate::services::kv::KeyRange;
+use super::key_set::{ChangedKeys, KeySet, Name};
+
+/// A watcher of at most this many keys and prefixes is found by their names.
+const NAMES_MAX: usize = 8;
+
+/// Each length of a prefix costs each change a lookup, so longer ones are not found by name.
+const PREFIX_BYTES_MAX: usize = 256;
+
+/// A revision with more keys, which no transaction has, is searched for each name instead.
+const LOOKED_UP_KEYS_MAX: usize = 128;
 
 /// What a watcher has not looked at yet. Only used while the events are locked, except for `changed`.
 #[derive(Debug)]
@@ -18,23 +32,18 @@ pub(super) struct Inbox {
     pub(super) changed: Notify,
 }
 
+type Inboxes = Vec<Arc<Inbox>>;
+
 /// All watchers, by what they watch.
 #[derive(Debug, Default)]
 pub(super) struct Watchers {
-    keys: HashMap<Box<str>, Vec<Arc<Inbox>>>,
-    prefixes: HashMap<Box<str>, Vec<Arc<Inbox>>>,
+    keys: HashMap<Box<[u8]>, Inboxes>,
+    prefixes: HashMap<Box<[u8]>, Inboxes>,
     /// How many entries of `prefixes` have each length. A change looks up only the prefixes of its key with these
     /// lengths.
     lengths: BTreeMap<usize, usize>,
-    /// The ranges that are neither one key nor a prefix. Each change is compared with all of them.
-    others: Vec<(KeyRange, Arc<Inbox>)>,
-}
-
-/// What a range consists of.
-enum Kind<'a> {
-    Key(&'a str),
-    Prefix(&'a str),
-    Other,
+    /// The watchers that are not found by name. Each revision searches each of their sets once.
+    others: HashMap<Arc<KeySet>, Inboxes>,
 }
 
 impl Inbox {
@@ -75,36 +84,38 @@ impl Inbox {
 }
 
 impl Watchers {
-    /// Adds a watcher of these ranges, or of all keys if there are none.
-    pub(super) fn add(&mut self, ranges: &[KeyRange], inbox: &Arc<Inbox>) {
-        for range in or_all(ranges) {
-            match kind(range) {
-                Kind::Key(key) => self.keys.entry(key.into()).or_default().push(inbox.clone()),
-                Kind::Prefix(prefix) => {
+    pub(super) fn add(&mut self, keys: &Arc<KeySet>, inbox: &Arc<Inbox>) {
+        let Some(names) = names(keys) else {
+            return self.others.entry(Arc::clone(keys)).or_default().push(inbox.clone());
+        };
+        for name in names {
+            match name {
+                Name::Key(key) => self.keys.entry(key.into()).or_default().push(inbox.clone()),
+                Name::Prefix(prefix) => {
                     let watchers = self.prefixes.entry(prefix.into()).or_default();
-                    // `lengths` counts the watched prefixes of each length. An empty list means that this one is new,
-                    // because a list is removed with its last watcher.
+                    // An empty list means that this prefix is new, because a list is removed with its last watcher.
                     if watchers.is_empty() {
                         *self.lengths.entry(prefix.len()).or_default() += 1;
                     }
                     watchers.push(inbox.clone());
                 }
-                Kind::Other => self.others.push((range.clone(), inbox.clone())),
             }
         }
     }
 
-    /// Removes a watcher that was added with the same ranges.
-    pub(super) fn remove(&mut self, ranges: &[KeyRange], inbox: &Arc<Inbox>) {
-        let mut has_others = false;
-        for range in or_all(ranges) {
-            match kind(range) {
-                Kind::Key(key) => {
+    /// Removes a watcher that was added with the same keys.
+    pub(super) fn remove(&mut self, keys: &KeySet, inbox: &Arc<Inbox>) {
+        let Some(names) = names(keys) else {
+            leave(&mut self.others, keys, inbox);
+            return;
+        };
+        for name in names {
+            match name {
+                Name::Key(key) => {
                     leave(&mut self.keys, key, inbox);
                 }
-                Kind::Prefix(prefix) => {
+                Name::Prefix(prefix) => {
                     let was_last = leave(&mut self.prefixes, prefix, inbox);
-                    // `lengths` counts the watched prefixes of each length, and this one is no longer watched.
                     if was_last && let Some(count) = self.lengths.get_mut(&prefix.len()) {
                         *count -= 1;
                         if *count == 0 {
@@ -112,87 +123,87 @@ impl Watchers {
                         }
                     }
                 }
-                Kind::Other => has_others = true,
             }
-        }
-        // One pass removes all of them.
-        if has_others {
-            self.others.retain(|(_, other)| !Arc::ptr_eq(other, inbox));
         }
     }
 
-    /// Notifies the watchers of a key of its change.
-    pub(super) fn notify(&self, key: &str, revision: u64) {
-        let notify_all = |inboxes: &[Arc<Inbox>]| {
-            for inbox in inboxes {
-                inbox.notify(revision);
+    /// Notifies the watchers of any of the keys that a revision has changed.
+    pub(super) fn notify<'a>(&self, keys: impl ExactSizeIterator<Item = &'a str> + Clone, revision: u64) {
+        let are_few = keys.len() <= LOOKED_UP_KEYS_MAX;
+        if are_few {
+            for key in keys.clone() {
+                self.notify_by_name(key.as_bytes(), revision);
             }
-        };
+        }
+        if are_few && self.others.is_empty() {
+            return;
+        }
+        let changed = ChangedKeys::new(keys);
+        notify_where(&self.others, |keys| keys.contains_any(&changed), revision);
+        if !are_few {
+            notify_where(&self.keys, |key| changed.has_key(key), revision);
+            notify_where(&self.prefixes, |prefix| changed.has_prefix(prefix), revision);
+        }
+    }
+
+    fn notify_by_name(&self, key: &[u8], revision: u64) {
         if let Some(inboxes) = self.keys.get(key) {
-            notify_all(inboxes);
+            notify_all(inboxes, revision);
         }
         // The key is cut to each length that a watched prefix has, shortest first, and each cut is looked up.
-        for &length in self.lengths.keys() {
-            if length > key.len() {
-                break;
-            }
-            // There is no such prefix if the length ends within a character.
-            if let Some(prefix) = key.get(..length)
-                && let Some(inboxes) = self.prefixes.get(prefix)
-            {
-                notify_all(inboxes);
-            }
-        }
-        for (range, inbox) in &self.others {
-            if range.contains(key) {
-                inbox.notify(revision);
+        for prefix in self.lengths.keys().map_while(|length| key.get(..*length)) {
+            if let Some(inboxes) = self.prefixes.get(prefix) {
+                notify_all(inboxes, revision);
             }
         }
     }
 
-    /// The greatest number of watchers that share exactly one of these ranges. Those of overlapping ranges do not
-    /// count. Of the ranges that are neither a key nor a prefix, only the first counts, since each takes a search.
-    pub(super) fn count(&self, ranges: &[KeyRange]) -> usize {
-        let mut has_searched = false;
-        let counts = or_all(ranges).iter().map(|range| match kind(range) {
-            Kind::Key(key) => self.keys.get(key).map_or(0, Vec::len),
-            Kind::Prefix(prefix) => self.prefixes.get(prefix).map_or(0, Vec::len),
-            Kind::Other if std::mem::replace(&mut has_searched, true) => 0,
-            Kind::Other => self.others.iter().filter(|(other, _)| other == range).count(),
+    /// The greatest number of watchers that share these keys, or one of their names. Those of overlapping ranges do not
+    /// count.
+    pub(super) fn count(&self, keys: &KeySet) -> usize {
+        let Some(names) = names(keys) else { return self.others.get(keys).map_or(0, Vec::len) };
+        let lists = names.into_iter().filter_map(|name| match name {
+            Name::Key(key) => self.keys.get(key),
+            Name::Prefix(prefix) => self.prefixes.get(prefix),
         });
-        counts.max().unwrap_or_default()
+        lists.map(Vec::len).max().unwrap_or_default()
     }
 
     /// Lets all watchers look again.
     pub(super) fn wake_all(&self) {
-        for inbox in self.keys.values().chain(self.prefixes.values()).flatten() {
-            inbox.notify_of_unseen();
-        }
-        for (_, inbox) in &self.others {
+        for inbox in self.keys.values().chain(self.prefixes.values()).chain(self.others.values()).flatten() {
             inbox.notify_of_unseen();
         }
     }
 }
 
-/// These ranges, or the range of all keys if there are none.
-pub(super) fn or_all(ranges: &[KeyRange]) -> &[KeyRange] {
-    const ALL: &[KeyRange] = &[KeyRange { prefix: None, start: None, end: None }];
-    if ranges.is_empty() { ALL } else { ranges }
+/// The names by which the watchers of these keys are found; `None` if they belong to `Watchers::others`.
+fn names(keys: &KeySet) -> Option<Vec<Name<'_>>> {
+    if keys.spans().len() > NAMES_MAX {
+        return None;
+    }
+    let is_short = |name: &Name<'_>| !matches!(name, Name::Prefix(prefix) if prefix.len() > PREFIX_BYTES_MAX);
+    keys.spans().iter().map(|span| span.name().filter(is_short)).collect()
 }
 
-/// Classifies a range, which decides where `Watchers` keeps its watchers. All keys are the empty prefix.
-fn kind(KeyRange { prefix, start, end }: &KeyRange) -> Kind<'_> {
-    match (prefix, start, end) {
-        (Some(prefix), _, _) => Kind::Prefix(prefix),
-        (None, None, None) => Kind::Prefix(""),
-        // This is how `KeyRange::only` writes a single key.
-        (None, Some(start), Some(end)) if end.strip_suffix('\0') == Some(start) => Kind::Key(start),
-        _ => Kind::Other,
+fn notify_where<K>(lists: &HashMap<K, Inboxes>, has_changed: impl Fn(&K) -> bool, revision: u64) {
+    for (_, inboxes) in lists.iter().filter(|(watched, _)| has_changed(watched)) {
+        notify_all(inboxes, revision);
+    }
+}
+
+fn notify_all(inboxes: &[Arc<Inbox>], revision: u64) {
+    for inbox in inboxes {
+        inbox.notify(revision);
     }
 }
 
 /// Removes a watcher from the list `name`. If that leaves the list empty, this removes it too and returns true.
-fn leave(lists: &mut HashMap<Box<str>, Vec<Arc<Inbox>>>, name: &str, inbox: &Arc<Inbox>) -> bool {
+fn leave<K, Q>(lists: &mut HashMap<K, Inboxes>, name: &Q, inbox: &Arc<Inbox>) -> bool
+where
+    K: Borrow<Q> + Eq + Hash,
+    Q: Eq + Hash + ?Sized,
+{
     let Some(list) = lists.get_mut(name) else { return false };
     list.retain(|other| !Arc::ptr_eq(other, inbox));
     let is_empty = list.is_empty();
@@ -205,36 +216,34 @@ fn leave(lists: &mut HashMap<Box<str>, Vec<Arc<Inbox>>>, name: &str, inbox: &Arc
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::services::kv::KeyRange;
+    use crate::state::key_set::tests::{random_key, random_ranges};
 
     #[test]
-    fn only_those_hear_of_a_change_who_watch_its_key() {
-        let text = |text: &str| Some(text.to_owned());
-        let ranges = [
-            vec![],
-            vec![KeyRange::with_prefix("")],
-            vec![KeyRange::with_prefix("a/")],
-            vec![KeyRange::with_prefix("é")],
-            vec![KeyRange::with_prefix("a/b"), KeyRange::only("c")],
-            vec![KeyRange::only("a/b")],
-            vec![KeyRange { start: text("a"), end: text("b"), prefix: None }],
-            vec![KeyRange { start: text("b"), end: None, prefix: None }, KeyRange::only("a/b")],
-        ];
+    fn only_those_hear_of_a_change_who_watch_one_of_its_keys() {
+        let mut random = fastrand::Rng::with_seed(1);
         let mut watchers = Watchers::default();
-        let inboxes = ranges.each_ref().map(|ranges| {
+        let watch = |_| {
+            let ranges = random_ranges(&mut random);
+            let keys = Arc::new(KeySet::new(&ranges));
             let inbox = Inbox::after(0);
-            watchers.add(ranges, &inbox);
+            watchers.add(&keys, &inbox);
             assert_eq!(inbox.take(), Some(1), "a new watcher looks at what there is");
-            inbox
-        });
-        for (revision, key) in (2..).zip(["a/b", "a/bc", "a", "", "c", "é", "èa", "a/"]) {
-            watchers.notify(key, revision);
-            for (ranges, inbox) in ranges.iter().zip(&inboxes) {
-                let wants = ranges.is_empty() || ranges.iter().any(|range| range.contains(key));
-                assert_eq!(inbox.take(), wants.then_some(revision), "{key:?} and {ranges:?}");
+            (ranges, keys, inbox)
+        };
+        let all: Vec<_> = (0..200).map(watch).collect();
+        for revision in 2..100 {
+            let distinct: Vec<_> = (0..random.usize(1..5)).map(|_| random_key(&mut random)).collect();
+            let count = if random.bool() { distinct.len() } else { LOOKED_UP_KEYS_MAX + 1 };
+            let changed: Vec<_> = distinct.iter().cycle().take(count).map(String::as_str).collect();
+            watchers.notify(changed.into_iter(), revision);
+            for (ranges, _, inbox) in &all {
+                let wants = distinct.iter().any(|key| KeyRange::any_contains(ranges, key));
+                assert_eq!(inbox.take(), wants.then_some(revision), "{count} of {distinct:?}, and {ranges:?}");
             }
         }
-        for (ranges, inbox) in ranges.iter().zip(&inboxes) {
-            watchers.remove(ranges, inbox);
+        for (_, keys, inbox) in &all {
+            watchers.remove(keys, inbox);
         }
         let Watchers { keys, prefixes, lengths, others } = watchers;
         assert!(keys.is_empty() && prefixes.is_empty() && lengths.is_empty() && others.is_empty());
