@@ -99,6 +99,7 @@ pub use self::repair::rejoin::rejoin_from_peers;
 #[cfg(feature = "cli")]
 pub(crate) use apply::replay::read_tables_header;
 pub(crate) use apply::replay::{inspect_state, replay};
+pub(crate) use calls::batch_room::BatchRoom;
 pub use calls::freeze::Frozen;
 pub use calls::limits::WAIT_MAX;
 pub(crate) use calls::limits::{commit_deadline, deadline, deadline_within};

@@ -8,7 +8,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures_util::future::join_all;
 use serde_json::value::RawValue;
 use traitwire::codegen::WrappedLayers;
 use traitwire::sync::Mutex;
@@ -23,15 +22,15 @@ use crate::Caller;
 use crate::access::caller_name;
 use crate::node::{DynLeaderClient, Request, Route};
 use crate::rsm::idempotency::LoggedKey;
-use crate::rsm::{DynRsm, Submission};
+use crate::rsm::{BatchRoom, DynRsm, Submission};
 use crate::services::raft::Member;
 use crate::services::replicated::key_header::{self, KeyHeader};
 use crate::services::replicated::key_rules::{BoundKey, KeyRules, submit_with};
 use crate::services::rsm::{
-    BATCH_REPLY_BYTES, BatchOutcome, BatchReply, CommandOrigin, DropKeysArgs, ForwardArgs, ForwardedCommand, KeyHolder,
-    KeyHoldersReply, NumberedCommand, OverviewArgs, OverviewReply, PauseArgs, QueryArgs, QueryBatchArgs, QueryReply,
-    ReadIndexReply, ReplyErr, Rsm, RsmStub, SessionReply, StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply,
-    Ticket, UnreachablePeer, VersionsReply,
+    BatchOutcome, BatchReply, CommandOrigin, DropKeysArgs, ForwardArgs, ForwardedCommand, KeyHolder, KeyHoldersReply,
+    NumberedCommand, OverviewArgs, OverviewReply, PauseArgs, QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply,
+    ReplyErr, Rsm, RsmStub, SessionReply, StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply, Ticket,
+    UnreachablePeer, VersionsReply,
 };
 
 /// How many queries of a batch are answered at the same time.
@@ -269,18 +268,9 @@ fn into_json(reply: String) -> Result<Box<RawValue>, ReplyErr> {
     RawValue::from_string(reply).map_err(malformed)
 }
 
-/// The reply to a batch, without the outcomes for which it has no room.
-fn batch_reply(results: Vec<Result<Box<RawValue>, ReplyErr>>) -> BatchReply {
-    let mut bytes = 0;
-    let mut outcomes = Vec::with_capacity(results.len());
-    for result in results {
-        // A refusal is short, and its caller could not tell from `Omitted` that the command has not run.
-        let is_refusal = matches!(result, Err(ReplyErr::Exhausted(_) | ReplyErr::TooManyUnanswered));
-        let outcome = if bytes >= BATCH_REPLY_BYTES && !is_refusal { BatchOutcome::Omitted } else { result.into() };
-        bytes += outcome.bytes();
-        outcomes.push(outcome);
-    }
-    BatchReply { outcomes }
+/// The reply to a batch whose commands run side by side.
+async fn batch_reply(submitted: impl Iterator<Item: Future<Output = Result<Box<RawValue>, ReplyErr>>>) -> BatchReply {
+    BatchReply { outcomes: BatchRoom::default().join(submitted).await }
 }
 
 #[traitwire::async_trait]
@@ -314,7 +304,7 @@ impl<S: Rsm> Rsm for Layered<S> {
         // Layers must see each command alone, and a single one gains nothing from a batch.
         if commands.len() == 1 || self.layers().is_some() {
             let submitted = commands.into_iter().map(|command| self.submit_forwarded(command));
-            return Ok(batch_reply(join_all(submitted).await));
+            return Ok(batch_reply(submitted).await);
         }
         // Without layers, the commands enter the log together.
         let forwarder = self.forwarder();
@@ -345,20 +335,19 @@ impl<S: Rsm> Rsm for Layered<S> {
             let request_id = Some(Ticket { session, number, answered_below });
             self.submit_here(SubmitArgs { ticket: request_id, command }, None)
         });
-        Ok(batch_reply(join_all(submitted).await))
+        Ok(batch_reply(submitted).await)
     }
 
     async fn query_batch(&self, args: QueryBatchArgs) -> Result<BatchReply, ReplyErr> {
         let Some(layers) = self.layers() else { return self.inner.query_batch(args).await };
         let mut reply = BatchReply { outcomes: Vec::new() };
-        // Answers can be large, and those that wait here count in no limit of the server.
+        let mut room = BatchRoom::default();
         for questions in args.questions.chunks(QUERIES_AT_ONCE) {
-            let reply_bytes: usize = reply.outcomes.iter().map(BatchOutcome::bytes).sum();
-            if reply_bytes >= BATCH_REPLY_BYTES {
+            if room.is_full() {
                 break;
             }
             let asked = questions.iter().map(|question| self.query_through_layers(&layers, question));
-            reply.outcomes.extend(batch_reply(join_all(asked).await).outcomes);
+            reply.outcomes.extend(room.join(asked).await);
         }
         // The client repeats the queries for which the reply had no room.
         reply.outcomes.resize(args.questions.len(), BatchOutcome::Omitted);

@@ -1,6 +1,7 @@
 //! What callers ask of a running state machine: commands, queries and frozen states, and the limits on them.
 
 pub(super) mod admission;
+pub(super) mod batch_room;
 mod commands;
 mod dedup;
 pub(super) mod freeze;

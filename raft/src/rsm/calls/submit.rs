@@ -7,6 +7,7 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::timeout_at;
 
 use super::admission::{Permit, Refusal};
+use super::batch_room::BatchRoom;
 use super::submission::Submission;
 use crate::access::caller_name::{self, CALLER_BYTES_MAX};
 use crate::core::ProposalResult;
@@ -15,7 +16,7 @@ use crate::rsm::waiters::WaitRefused;
 use crate::rsm::{DynRsm, not_submitted, refused, stopping};
 use crate::rules::calls::entry_id;
 use crate::services::raft::{Command, Index, Term};
-use crate::services::rsm::{BATCH_REPLY_BYTES, BatchOutcome, NumberedCommand, ReplyErr, SubmitBatchArgs, Ticket};
+use crate::services::rsm::{BatchOutcome, NumberedCommand, ReplyErr, SubmitBatchArgs, Ticket};
 use crate::{RaftError, Status};
 
 /// Consecutive entries of one caller.
@@ -91,7 +92,7 @@ impl DynRsm {
         first: Result<Permit<'_>, Refusal>,
     ) -> Result<Vec<BatchOutcome>, ReplyErr> {
         let mut outcomes = Vec::with_capacity(submissions.len());
-        let mut reply_bytes = 0;
+        let mut room = BatchRoom::default();
         let mut first = Some(first);
         while outcomes.len() < submissions.len() {
             let rest = &submissions[outcomes.len()..];
@@ -117,11 +118,8 @@ impl DynRsm {
                     break;
                 }
             };
-            for outcome in part {
-                let is_omitted = reply_bytes >= BATCH_REPLY_BYTES && matches!(outcome, BatchOutcome::Reply(_));
-                reply_bytes += outcome.bytes();
-                outcomes.push(if is_omitted { BatchOutcome::Omitted } else { outcome });
-            }
+            let is_last = count == rest.len();
+            outcomes.extend(part.into_iter().map(|outcome| room.keep(outcome, is_last)));
         }
         Ok(outcomes)
     }

@@ -46,9 +46,11 @@ pub(super) enum Act {
     TinyFrames,
     /// WebSockets that send short batches of thousands of mistakes, and do not read the errors.
     JunkBatches,
+    /// Cluster clients that each send a batch of commands with large replies.
+    WaitingBatches,
 }
 
-pub(super) const ACTS: [Act; 13] = [
+pub(super) const ACTS: [Act; 14] = [
     Act::Shapes,
     Act::PaddedGzip,
     Act::LongAnswer,
@@ -62,6 +64,7 @@ pub(super) const ACTS: [Act; 13] = [
     Act::Bursts,
     Act::TinyFrames,
     Act::JunkBatches,
+    Act::WaitingBatches,
 ];
 
 pub(super) type Verdict = Result<(), String>;
@@ -91,6 +94,7 @@ impl Caller {
             Act::Bursts => self.send_bursts(&wire::many_requests()).await,
             Act::TinyFrames => self.send_bursts(&wire::tiny_frames()).await,
             Act::JunkBatches => self.send_junk_batches().await,
+            Act::WaitingBatches => self.send_waiting_batches().await,
         }
     }
 
@@ -279,6 +283,25 @@ impl Caller {
         let answered = join_all(answers).await.into_iter().flatten();
         let (outcomes, _open): (Vec<_>, Vec<_>) = answered.unzip();
         require_refusal(&outcomes, "calls of batches")
+    }
+
+    /// The commands run one after the other, so each batch has its first reply while it waits for its second.
+    async fn send_waiting_batches(&self) -> Verdict {
+        let Some(command) = self.service.command_with_large_reply() else { return Ok(()) };
+        self.service.large_change().call(self.node, Json::Post).await;
+        let send = async |_| {
+            let opened = wire::read_all(&mut wire::post(self.node, "rsm.open_session", "", b"{}").await?).await?;
+            let session = opened.rsplit(':').next().unwrap_or_default().trim_end_matches('}');
+            let commands = [1, 2].map(|number| format!(r#"{{"number":{number},"command":{command}}}"#)).join(",");
+            let batch = format!(r#"{{"session":{session},"answered_below":1,"commands":[{commands}]}}"#);
+            let mut socket = wire::post(self.node, "rsm.submit_batch", "", batch.as_bytes()).await?;
+            wire::read_until(&mut socket, |text| text.contains("\r\n\r\n{")).await
+        };
+        let answers = join_all((0..self.megabytes / 2).map(send)).await;
+        if answers.iter().flatten().any(|answer| answer.contains(r#""outcomes":["omitted""#)) {
+            return Ok(());
+        }
+        Err(format!("no batch has let go of its first reply, and the last has ended as {:?}", answers.last()))
     }
 
     async fn send_bursts(&self, frames: &[u8]) -> Verdict {

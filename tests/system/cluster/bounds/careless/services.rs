@@ -125,6 +125,11 @@ impl Service {
         }
     }
 
+    /// A command in the form of the log, whose reply has what [`Self::large_change`] has written.
+    pub(super) fn command_with_large_reply(self) -> Option<String> {
+        (self == Self::Store).then(|| json!({ "txn": { "then": [{ "get": { "key": "large" } }] } }).to_string())
+    }
+
     pub(super) fn large_change(self) -> Message {
         let put = json!({ "put": { "key": "large", "value": "v".repeat(2 * LARGE_BYTES) } });
         match self {
