@@ -90,9 +90,11 @@ impl ServerState {
 
     /// Makes room for a stream until the permit is dropped.
     pub(in crate::server) fn stream_permit(&self) -> RpcResult<StreamPermit> {
-        if !self.shared.connections.has_room_for_stream(self.open_streams()) {
-            let message = "streams take all connections that this server has for them: try again later";
-            return Err(RpcError::resource_exhausted(message));
+        let open = self.open_streams();
+        if !self.shared.connections.has_room_for_stream(open) {
+            return Err(RpcError::resource_exhausted(format!(
+                "{open} streams take all connections that this server has for them: try again later"
+            )));
         }
         let own = self.quota.as_ref().map(|quota| &quota.streams);
         StreamPermit::new(own, &self.shared.streams, self.limits().streams, "streams")

@@ -55,7 +55,13 @@ impl Admission {
         }
         // This waits for the commits of others, and so as long as it would for its own.
         let wait = Box::pin(timeout_at(commit_deadline(0), self.wait_for_room(commands, limits)));
-        let too_late = |_| ReplyErr::Exhausted("too many commands with large replies, rows or timers wait".into());
+        let too_late = |_| {
+            let room_bytes = limits.reply_bytes / REPLIES_IN_FLIGHT_PART;
+            ReplyErr::Exhausted(format!(
+                "too many commands with large replies, rows or timers wait: those under way may leave {room_bytes} \
+                 bytes of replies and timers"
+            ))
+        };
         let mut admitted = wait.await.map_err(too_late)?;
         admitted.count = self.count_within_limits(&commands[..admitted.count])?;
         Ok(admitted)
