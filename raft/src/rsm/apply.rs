@@ -328,6 +328,7 @@ impl Applier {
             prepared.drain(..entry_count);
             done += entry_count;
             self.persist_progress();
+            self.waiters.wait_for_callers().await;
             if done == entries.len() || self.recovery.is_blocked() {
                 return Ok(());
             }

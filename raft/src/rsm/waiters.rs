@@ -1,5 +1,7 @@
 //! The callers that wait for their commands to be applied. Every wait ends, and abandoned ones are freed.
 
+mod untaken;
+
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -8,6 +10,7 @@ use std::sync::{Arc, MutexGuard};
 use tokio::sync::oneshot;
 use traitwire::sync::Mutex;
 
+use self::untaken::{Delivery, UNTAKEN_BYTES_MAX, Untaken};
 use super::outcome::{CommandOutcome, EntryOutcome};
 use crate::services::raft::Term;
 use crate::services::rsm::{BATCH_REPLY_BYTES, BatchOutcome, ReplyErr};
@@ -21,6 +24,9 @@ const BATCHED_MAX: usize = 8_192;
 
 /// The outcome of each entry of a caller, or why the wait has ended early.
 type Outcomes = Result<Vec<BatchOutcome>, ReplyErr>;
+
+/// The same on its way to the caller.
+type Sent = Result<Delivery, ReplyErr>;
 
 /// The waiting callers. Each waits for one entry or for consecutive ones, and is known by the id of the first.
 #[derive(Clone, Default)]
@@ -36,6 +42,7 @@ struct WaiterTable {
     batched: usize,
     /// The node is stopping, and no caller may begin to wait.
     closed: bool,
+    untaken: Arc<Untaken>,
 }
 
 impl WaiterTable {
@@ -76,7 +83,7 @@ struct Waiter {
     /// The outcomes so far, and their size.
     outcomes: Vec<BatchOutcome>,
     bytes: usize,
-    sender: Answer<Outcomes>,
+    sender: Answer<Sent>,
 }
 
 impl Waiter {
@@ -107,7 +114,7 @@ pub(in crate::rsm) struct Registration {
     id: u64,
     /// The number of its other entries.
     batched: usize,
-    outcomes: oneshot::Receiver<Outcomes>,
+    outcomes: oneshot::Receiver<Sent>,
 }
 
 /// Why a caller cannot begin to wait.
@@ -162,8 +169,8 @@ impl Waiters {
             let Entry::Occupied(mut waiter) = table.by_id.entry(key) else { continue };
             waiter.get_mut().add_outcome(outcome);
             if waiter.get().has_all_outcomes() {
-                let Waiter { sender, outcomes, .. } = waiter.remove();
-                finished.push((sender, Ok(outcomes)));
+                let Waiter { sender, outcomes, bytes, .. } = waiter.remove();
+                finished.push((sender, Ok(table.untaken.deliver(outcomes, bytes))));
                 table.unfinished = None;
             } else {
                 table.unfinished = Some(key);
@@ -172,6 +179,12 @@ impl Waiters {
         // The callers are woken without the lock, which each needs to end its registration.
         drop(table);
         Answer::send_all(finished);
+    }
+
+    /// Waits until the callers have taken enough of their replies, so that more may be made.
+    pub(in crate::rsm) async fn wait_for_callers(&self) {
+        let untaken = Arc::clone(&self.lock().untaken);
+        untaken.wait_for_callers().await;
     }
 
     /// Ends the wait for entries that did not get into the log. `id` is that of the first.
@@ -216,8 +229,19 @@ impl Waiters {
 impl Registration {
     /// Waits for the outcomes of the entries. `None` if the node has stopped.
     pub(in crate::rsm) async fn outcomes(&mut self) -> Option<Outcomes> {
-        (&mut self.outcomes).await.ok()
+        (&mut self.outcomes).await.ok().map(take)
     }
+}
+
+fn take(sent: Sent) -> Outcomes {
+    sent?.take().ok_or_else(|| {
+        let message = format!(
+            "the command has run, but its reply was dropped: more than {UNTAKEN_BYTES_MAX} bytes of replies were \
+             waiting for their callers"
+        );
+        // With a request id or a key, the caller gets the stored reply by asking again.
+        ReplyErr::NoAnswer { message, submitted: true, cause: None }
+    })
 }
 
 impl Drop for Registration {
@@ -245,7 +269,7 @@ mod tests {
 
     fn replies(place: &mut Registration) -> Result<Vec<Option<u64>>, ReplyErr> {
         let id = |reply: Outcome| serde_json::from_str::<[u64; 1]>(reply.unwrap().get()).unwrap()[0];
-        let outcomes = place.outcomes.try_recv().expect("the wait has ended")?;
+        let outcomes = take(place.outcomes.try_recv().expect("the wait has ended"))?;
         Ok(outcomes.into_iter().map(|outcome| outcome.into_result().map(id)).collect())
     }
 

@@ -48,9 +48,11 @@ pub(super) enum Act {
     JunkBatches,
     /// Cluster clients that each send a batch of commands with large replies.
     WaitingBatches,
+    /// One WebSocket that sends hundreds of commands with large replies, and reads them.
+    PipelinedCommands,
 }
 
-pub(super) const ACTS: [Act; 14] = [
+pub(super) const ACTS: [Act; 15] = [
     Act::Shapes,
     Act::PaddedGzip,
     Act::LongAnswer,
@@ -65,6 +67,7 @@ pub(super) const ACTS: [Act; 14] = [
     Act::TinyFrames,
     Act::JunkBatches,
     Act::WaitingBatches,
+    Act::PipelinedCommands,
 ];
 
 pub(super) type Verdict = Result<(), String>;
@@ -95,6 +98,7 @@ impl Caller {
             Act::TinyFrames => self.send_bursts(&wire::tiny_frames()).await,
             Act::JunkBatches => self.send_junk_batches().await,
             Act::WaitingBatches => self.send_waiting_batches().await,
+            Act::PipelinedCommands => self.send_pipelined_commands().await,
         }
     }
 
@@ -287,7 +291,8 @@ impl Caller {
 
     /// The commands run one after the other, so each batch has its first reply while it waits for its second.
     async fn send_waiting_batches(&self) -> Verdict {
-        let Some(command) = self.service.command_with_large_reply() else { return Ok(()) };
+        let Some(Message { method, arguments, .. }) = self.service.command_with_large_reply() else { return Ok(()) };
+        let command = format!(r#"{{"{method}":{arguments}}}"#);
         self.service.large_change().call(self.node, Json::Post).await;
         let send = async |_| {
             let opened = wire::read_all(&mut wire::post(self.node, "rsm.open_session", "", b"{}").await?).await?;
@@ -302,6 +307,19 @@ impl Caller {
             return Ok(());
         }
         Err(format!("no batch has let go of its first reply, and the last has ended as {:?}", answers.last()))
+    }
+
+    async fn send_pipelined_commands(&self) -> Verdict {
+        let Some(command) = self.service.command_with_large_reply() else { return Ok(()) };
+        self.service.large_change().call(self.node, Json::Post).await;
+        let request = command.request();
+        let exchange = async {
+            let mut socket = command.send(self.node, Json::WebSocket).await?;
+            let frame = [&wire::frame_head(request.len()), request.as_bytes()].concat();
+            socket.write_all(&frame.repeat(self.megabytes - 1)).await?;
+            wire::skip_messages(socket, self.megabytes).await
+        };
+        exchange.await.map_err(|error| format!("not all commands were answered: {error}"))
     }
 
     async fn send_bursts(&self, frames: &[u8]) -> Verdict {

@@ -125,9 +125,10 @@ impl Service {
         }
     }
 
-    /// A command in the form of the log, whose reply has what [`Self::large_change`] has written.
-    pub(super) fn command_with_large_reply(self) -> Option<String> {
-        (self == Self::Store).then(|| json!({ "txn": { "then": [{ "get": { "key": "large" } }] } }).to_string())
+    /// A command whose reply has what [`Self::large_change`] has written.
+    pub(super) fn command_with_large_reply(self) -> Option<Message> {
+        let arguments = json!({ "then": [{ "get": { "key": "large" } }] });
+        (self == Self::Store).then(|| Message::command("txn", arguments.to_string()))
     }
 
     pub(super) fn large_change(self) -> Message {
