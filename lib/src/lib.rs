@@ -206,7 +206,7 @@ pub use server::{
 };
 #[cfg(feature = "server")]
 #[doc(hidden)]
-pub use server::{HeldDescriptors, count_toward_pause};
+pub use server::{HeldDescriptors, count_toward_pause, let_others_run};
 pub use stream::RpcStream;
 #[cfg(feature = "tls")]
 #[doc(hidden)]

@@ -70,7 +70,8 @@ fn begin_turn_if_due() -> bool {
     })
 }
 
-async fn let_others_run() {
+/// Waits until the other tasks of this thread have had their rounds.
+pub async fn let_others_run() {
     for _ in 0..ROUNDS {
         // A task that has yielded runs again only after the runtime has looked at its sockets and timers.
         tokio::task::yield_now().await;

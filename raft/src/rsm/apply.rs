@@ -55,6 +55,10 @@ const TURN_TIME: Duration = Duration::from_millis(10);
 /// The same with stored tables, where reading a row may wait for the disk.
 const TURN_TIME_WITH_TABLES: Duration = Duration::from_millis(2);
 
+/// One command can overrun its turn. After one that has taken this long, a heartbeat must get all the way out before the
+/// next begins: two in a row can exceed the election timeout.
+const LONG_TURN: Duration = Duration::from_millis(30);
+
 /// How long a stopping node waits for the check that its last snapshot needs. The leader may be gone already.
 const LAST_CHECK_WAIT: Duration = Duration::from_secs(2);
 
@@ -323,11 +327,15 @@ impl Applier {
             let ready_count = self.wait_for_rows(next, &entries[done..]).await.min(TURN_ENTRIES);
             let unprepared = entries[done..done + ready_count].iter().skip(prepared.len());
             prepared.extend(unprepared.map(PreparedEntry::new));
+            let began = Instant::now();
             // After a long command, the heartbeat must come before the streams that it has woken.
             let entry_count = traitwire::count_toward_pause(|| self.take_turn(next, &prepared[..ready_count]))?;
             prepared.drain(..entry_count);
             done += entry_count;
             self.persist_progress();
+            if began.elapsed() >= LONG_TURN {
+                traitwire::let_others_run().await;
+            }
             self.waiters.wait_for_callers().await;
             if done == entries.len() || self.recovery.is_blocked() {
                 return Ok(());
