@@ -330,6 +330,9 @@ impl Drop for RunningHandler {
         if let Some(Place { runtime, span }) = self.place.take() {
             let placeholder = Box::pin(std::future::pending());
             let handler = std::mem::replace(&mut self.handler, placeholder);
+            // Thousands of them may go on at the same moment, and the task that has paced them is gone.
+            #[cfg(feature = "server")]
+            let handler = crate::server::paced(handler);
             runtime.spawn(handler.instrument(span));
         }
     }

@@ -121,9 +121,18 @@ pub(super) fn run<F: Future>(is_peer: impl Fn() -> bool, mut future: Pin<&mut F>
     })
 }
 
+/// The same for work that has a task of its own.
+pub(crate) async fn paced<F: Future + ?Sized>(mut future: Pin<Box<F>>) -> F::Output {
+    run(|| false, Pin::new(&mut future)).await
+}
+
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used)]
+    use futures_util::FutureExt;
+
     use super::*;
+    use crate::handler::RunningHandler;
 
     #[tokio::test(start_paused = true)]
     async fn work_pauses_after_a_turn_until_other_tasks_have_run() {
@@ -149,6 +158,21 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(1)).await;
             assert!(!is_paused());
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_handler_that_outlives_its_caller_pauses_too() {
+        let (resume, resumed) = tokio::sync::oneshot::channel();
+        let (end, ended) = tokio::sync::oneshot::channel();
+        let handler = async {
+            resumed.await.unwrap();
+            end.send(WORKED.get() >= TURN).unwrap();
+            Ok(bytes::Bytes::new())
+        };
+        assert!(RunningHandler::plain(handler).detached_like(None).now_or_never().is_none());
+        add(TURN);
+        resume.send(()).unwrap();
+        assert_eq!(ended.await, Ok(false), "it has run during the pause");
     }
 
     #[tokio::test(flavor = "multi_thread")]
