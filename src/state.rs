@@ -513,13 +513,23 @@ fn json_bytes(text: &str) -> u64 {
 
 /// About how many bytes JSON adds to a text.
 fn escapes(text: &str) -> u64 {
-    let added = |byte| match byte {
-        b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 1,
-        // Other control characters take six bytes, such as `\u001b`.
-        ..b' ' => 5,
-        _ => 0,
-    };
-    if has_escapes(text) { text.bytes().map(added).sum() } else { 0 }
+    if !has_escapes(text) {
+        return 0;
+    }
+    // Removing a lease counts all its values in one step. Sums that fit in a byte let the compiler take many at once.
+    let added_by_all = |bytes: &[u8]| u64::from(bytes.iter().fold(0_u8, |sum, byte| sum.wrapping_add(added_by(*byte))));
+    let (chunks, rest) = text.as_bytes().as_chunks::<32>();
+    chunks.iter().map(|chunk| added_by_all(chunk)).sum::<u64>() + added_by_all(rest)
+}
+
+/// How many bytes JSON adds to this one. It has no branches, for the same reason.
+#[inline]
+fn added_by(byte: u8) -> u8 {
+    let has_letter = (byte == b'\n') | (byte == b'\r') | (byte == b'\t');
+    let has_backslash = (byte < b' ') | (byte == b'"') | (byte == b'\\');
+    // Other control characters take six bytes, such as `\u001b`.
+    let has_number = (byte < b' ') & !has_letter;
+    u8::from(has_backslash) | u8::from(has_number) << 2
 }
 
 /// The key in the arguments of a call, if it is short and comes first, as our clients write it. Escapes are not
