@@ -48,11 +48,12 @@ pub(super) enum Act {
     JunkBatches,
     /// Cluster clients that each send a batch of commands with large replies.
     WaitingBatches,
-    /// One WebSocket that sends hundreds of commands with large replies, and reads them.
+    /// One WebSocket that sends hundreds of commands with large replies, and reads them. It is not among [`ACTS`],
+    /// because nothing bounds the time that the commands in the log take, and a good call waits behind them.
     PipelinedCommands,
 }
 
-pub(super) const ACTS: [Act; 15] = [
+pub(super) const ACTS: [Act; 14] = [
     Act::Shapes,
     Act::PaddedGzip,
     Act::LongAnswer,
@@ -67,7 +68,6 @@ pub(super) const ACTS: [Act; 15] = [
     Act::TinyFrames,
     Act::JunkBatches,
     Act::WaitingBatches,
-    Act::PipelinedCommands,
 ];
 
 pub(super) type Verdict = Result<(), String>;
@@ -291,9 +291,11 @@ impl Caller {
 
     /// The commands run one after the other, so each batch has its first reply while it waits for its second.
     async fn send_waiting_batches(&self) -> Verdict {
-        let Some(Message { method, arguments, .. }) = self.service.command_with_large_reply() else { return Ok(()) };
-        let command = format!(r#"{{"{method}":{arguments}}}"#);
+        let Some(message) = self.service.command_with_large_reply() else { return Ok(()) };
         self.service.large_change().call(self.node, Json::Post).await;
+        // From this call, the node learns that the replies are large.
+        message.call(self.node, Json::Post).await;
+        let command = format!(r#"{{"{}":{}}}"#, message.method, message.arguments);
         let send = async |_| {
             let opened = wire::read_all(&mut wire::post(self.node, "rsm.open_session", "", b"{}").await?).await?;
             let session = opened.rsplit(':').next().unwrap_or_default().trim_end_matches('}');
