@@ -55,8 +55,8 @@ const TURN_TIME: Duration = Duration::from_millis(10);
 /// The same with stored tables, where reading a row may wait for the disk.
 const TURN_TIME_WITH_TABLES: Duration = Duration::from_millis(2);
 
-/// One command can overrun its turn. After one that has taken this long, a heartbeat must get all the way out before the
-/// next begins: two in a row can exceed the election timeout.
+/// One command can overrun its turn. After one that has taken this long, a heartbeat must get all the way out before
+/// the next begins: two in a row can exceed the election timeout.
 const LONG_TURN: Duration = Duration::from_millis(30);
 
 /// How long a stopping node waits for the check that its last snapshot needs. The leader may be gone already.

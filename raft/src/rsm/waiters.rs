@@ -315,7 +315,7 @@ mod tests {
         let mut place = waiters.register(vec![4, 5]).unwrap();
         apply(&waiters, &[4], BATCH_REPLY_BYTES);
         waiters.resolve(vec![EntryOutcome { id: 5, outcome: CommandOutcome::Error(ReplyErr::TooManyUnanswered) }]);
-        let last = place.outcomes.try_recv().unwrap().unwrap().pop().unwrap();
+        let last = take(place.outcomes.try_recv().unwrap()).unwrap().pop().unwrap();
         assert_eq!(last.into_result().unwrap().err(), Some(ReplyErr::TooManyUnanswered), "a refusal is never omitted");
     }
 
