@@ -11,6 +11,7 @@
 mod backup_tests;
 mod change;
 mod events;
+mod json_size;
 pub(crate) mod key_set;
 mod leases;
 mod reflected;
@@ -31,6 +32,7 @@ use traitwire_raft::rsm::{ApplyContext, Digest};
 
 use self::change::Event;
 pub use self::events::{Events, KEPT_BYTES_MAX, Page, View, Watcher};
+use self::json_size::{escapes, json_bytes};
 use self::leases::Leases;
 use crate::services::kv::{
     Condition, DeleteReply, Fence, GetReply, KeyEntry, KeyRange, Kv, KvContext, LEASE_KEYS_MAX, LeaseInfo, LeaseReply,
@@ -498,38 +500,6 @@ impl Kv for KvState {
 /// The hash of a key for consistency checks. It leaves out the revision, which old snapshots lack.
 fn record_hash(key: &str, value: &str, version: Version) -> u64 {
     Digest::hash(Digest::hash(version, key.as_bytes()), value.as_bytes())
-}
-
-/// Whether JSON escapes any byte of a text.
-fn has_escapes(text: &str) -> bool {
-    // Without an early return, the compiler checks many bytes at once.
-    text.bytes().fold(false, |any, byte| any | (byte < b' ') | (byte == b'"') | (byte == b'\\'))
-}
-
-/// About how long a text is as JSON, without its quotes.
-fn json_bytes(text: &str) -> u64 {
-    text.len() as u64 + escapes(text)
-}
-
-/// About how many bytes JSON adds to a text.
-fn escapes(text: &str) -> u64 {
-    if !has_escapes(text) {
-        return 0;
-    }
-    // Removing a lease counts all its values in one step. Sums that fit in a byte let the compiler take many at once.
-    let added_by_all = |bytes: &[u8]| u64::from(bytes.iter().fold(0_u8, |sum, byte| sum.wrapping_add(added_by(*byte))));
-    let (chunks, rest) = text.as_bytes().as_chunks::<32>();
-    chunks.iter().map(|chunk| added_by_all(chunk)).sum::<u64>() + added_by_all(rest)
-}
-
-/// How many bytes JSON adds to this one. It has no branches, for the same reason.
-#[inline]
-fn added_by(byte: u8) -> u8 {
-    let has_letter = (byte == b'\n') | (byte == b'\r') | (byte == b'\t');
-    let has_backslash = (byte < b' ') | (byte == b'"') | (byte == b'\\');
-    // Other control characters take six bytes, such as `\u001b`.
-    let has_number = (byte < b' ') & !has_letter;
-    u8::from(has_backslash) | u8::from(has_number) << 2
 }
 
 /// The key in the arguments of a call, if it is short and comes first, as our clients write it. Escapes are not

@@ -14,7 +14,7 @@ use traitwire::{Code, RpcError, RpcResult};
 use traitwire_raft::rsm::{EventLog, events_gone};
 
 use super::change::{Event, Head};
-use super::json_bytes;
+use super::json_size::json_bytes;
 use super::key_set::{ChangedKeys, KeySet};
 use super::scans::{Scan, Scans};
 use super::watchers::{Inbox, Watchers};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use traitwire::{RpcError, RpcResult};
 
-use super::json_bytes;
+use super::json_size::json_bytes;
 use crate::services::kv::LeaseInfo;
 
 /// The greatest number of leases. Each client needs one.

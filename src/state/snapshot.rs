@@ -13,8 +13,9 @@ use traitwire_raft::backup::REVISION_JUMP_MIN;
 use traitwire_raft::reflect::Reflect;
 use traitwire_raft::rsm::{Digest, Snapshot};
 
+use super::json_size::has_escapes;
 use super::reflected::show_state;
-use super::{KEY_OVERHEAD_BYTES, KvState, has_escapes};
+use super::{KEY_OVERHEAD_BYTES, KvState};
 use crate::store::Found;
 
 /// The greatest length of a line. No command is that long.

@@ -310,12 +310,3 @@ fn the_owner_of_a_lease_has_a_limit() {
     let is_valid = |bytes| crate::services::kv::KvCalls::<KvState>::check("lease.grant", &grant(bytes)).is_ok();
     assert!(is_valid(1_024) && !is_valid(1_025));
 }
-
-#[test]
-fn escapes_are_counted_in_texts_of_any_length() {
-    for (letter, added) in [("a", 0), ("é", 0), ("\"", 1), ("\\", 1), ("\n", 1), ("\r", 1), ("\t", 1), ("\u{1b}", 5)] {
-        for count in [1, 31, 32, 33, 1_000] {
-            assert_eq!(super::escapes(&letter.repeat(count)), added * count as u64, "{count} of {letter:?}");
-        }
-    }
-}
