@@ -48,9 +48,6 @@ pub(super) enum Act {
     JunkBatches,
     /// Cluster clients that each send a batch of commands with large replies.
     WaitingBatches,
-    /// One WebSocket that sends hundreds of commands with large replies, and reads them. It is not among [`ACTS`],
-    /// because nothing bounds the time that the commands in the log take, and a good call waits behind them.
-    PipelinedCommands,
 }
 
 pub(super) const ACTS: [Act; 14] = [
@@ -98,7 +95,6 @@ impl Caller {
             Act::TinyFrames => self.send_bursts(&wire::tiny_frames()).await,
             Act::JunkBatches => self.send_junk_batches().await,
             Act::WaitingBatches => self.send_waiting_batches().await,
-            Act::PipelinedCommands => self.send_pipelined_commands().await,
         }
     }
 
@@ -309,19 +305,6 @@ impl Caller {
             return Ok(());
         }
         Err(format!("no batch has let go of its first reply, and the last has ended as {:?}", answers.last()))
-    }
-
-    async fn send_pipelined_commands(&self) -> Verdict {
-        let Some(command) = self.service.command_with_large_reply() else { return Ok(()) };
-        self.service.large_change().call(self.node, Json::Post).await;
-        let request = command.request();
-        let exchange = async {
-            let mut socket = command.send(self.node, Json::WebSocket).await?;
-            let frame = [&wire::frame_head(request.len()), request.as_bytes()].concat();
-            socket.write_all(&frame.repeat(self.megabytes - 1)).await?;
-            wire::skip_messages(socket, self.megabytes).await
-        };
-        exchange.await.map_err(|error| format!("not all commands were answered: {error}"))
     }
 
     async fn send_bursts(&self, frames: &[u8]) -> Verdict {

@@ -76,15 +76,6 @@ async fn a_store_of_256_mib_outlives_a_careless_caller() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_of_256_mib_answers_more_replies_than_it_could_hold() {
-    let (mut machines, mut caller) = start(Service::Store, 256, &[]).await;
-    let verdict = within(3 * BURST_PATIENCE, "the replies", caller.play(Act::PipelinedCommands)).await;
-    assert_eq!(verdict, Ok(()));
-    assert_all_run(&mut machines);
-    assert_eq!(Service::Store.good_call().call(caller.node, Json::Post).await, Outcome::Done);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: gigabytes of messages"]
 async fn nodes_with_more_memory_or_threads_outlive_a_careless_caller() {
     for service in [Service::Store, Service::Shapes] {

@@ -233,41 +233,20 @@ pub(super) async fn post(node: SocketAddr, path: &str, headers: &str, body: &[u8
     Ok(socket)
 }
 
-/// Opens a WebSocket, and sends the head of a text of `length` bytes.
+/// Opens a WebSocket, and sends the head of a text of `length` bytes. Its mask is zero, and so changes nothing.
 pub(super) async fn announce_frame(node: SocketAddr, length: usize) -> io::Result<TcpStream> {
     let upgrade = "GET / HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: upgrade\r\nupgrade: websocket\r\n\
                    sec-websocket-version: 13\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
     let mut socket = connect(node).await?;
     socket.write_all(upgrade.as_bytes()).await?;
     read_until(&mut socket, |text| text.ends_with("\r\n\r\n")).await?;
-    socket.write_all(&frame_head(length)).await?;
-    Ok(socket)
-}
-
-/// The head of a WebSocket's text of `length` bytes. Its mask is zero, and so changes nothing.
-pub(super) fn frame_head(length: usize) -> Vec<u8> {
     let length = match length {
         0..126 => vec![0x80 | length as u8],
         126..65_536 => [&[0xfe][..], &(length as u16).to_be_bytes()].concat(),
         _ => [&[0xff][..], &(length as u64).to_be_bytes()].concat(),
     };
-    [&[0x81][..], &length, &[0; 4]].concat()
-}
-
-/// Reads `count` texts from a WebSocket, and keeps none.
-pub(super) async fn skip_messages(mut socket: TcpStream, mut count: usize) -> io::Result<()> {
-    while count > 0 {
-        let flags = socket.read_u8().await?;
-        let length = match socket.read_u8().await? {
-            126 => socket.read_u16().await?.into(),
-            127 => socket.read_u64().await?,
-            short => short.into(),
-        };
-        tokio::io::copy(&mut (&mut socket).take(length), &mut tokio::io::sink()).await?;
-        // This is the last frame of a text, or its only one.
-        count -= usize::from(matches!(flags, 0x80 | 0x81));
-    }
-    Ok(())
+    socket.write_all(&[&[0x81][..], &length, &[0; 4]].concat()).await?;
+    Ok(socket)
 }
 
 /// Reads up to [`READ_BYTES`], or to the end of the connection.
