@@ -44,7 +44,7 @@ pub use self::http::{HttpServer, serve};
 pub use admission::address::{AllowedHost, AllowedOrigin, InvalidAddress};
 pub use admission::limits::Limits;
 pub(crate) use pace::paced;
-pub use pace::{count as count_toward_pause, let_others_run};
+pub use pace::{add as count_toward_pause, let_others_run};
 pub use pages::health::Probe;
 #[cfg(feature = "metrics")]
 pub use pages::metrics::Reading;

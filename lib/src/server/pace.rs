@@ -97,15 +97,16 @@ pub(super) fn turn() -> impl Future<Output = ()> {
 /// Runs `work`, and counts its time toward the turn of this thread. Parts of it that count by themselves thus count
 /// twice, which only shortens the turn.
 #[inline]
-pub fn count<T>(work: impl FnOnce() -> T) -> T {
+pub(super) fn count<T>(work: impl FnOnce() -> T) -> T {
     let began = Instant::now();
     let result = work();
     add(Instant::now() - began);
     result
 }
 
+/// Counts work that has been timed already.
 #[inline]
-fn add(work: Duration) {
+pub fn add(work: Duration) {
     WORKED.set(WORKED.get() + work);
 }
 

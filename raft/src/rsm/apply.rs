@@ -327,13 +327,16 @@ impl Applier {
             let ready_count = self.wait_for_rows(next, &entries[done..]).await.min(TURN_ENTRIES);
             let unprepared = entries[done..done + ready_count].iter().skip(prepared.len());
             prepared.extend(unprepared.map(PreparedEntry::new));
+            let in_flight = self.status.unapplied(self.raft.status().last_index);
             let began = Instant::now();
+            let entry_count = self.take_turn(next, &prepared[..ready_count])?;
+            let time = self.status.note_turn(began, in_flight, entry_count);
             // After a long command, the heartbeat must come before the streams that it has woken.
-            let entry_count = traitwire::count_toward_pause(|| self.take_turn(next, &prepared[..ready_count]))?;
+            traitwire::count_toward_pause(time);
             prepared.drain(..entry_count);
             done += entry_count;
             self.persist_progress();
-            if began.elapsed() >= LONG_TURN {
+            if time >= LONG_TURN {
                 traitwire::let_others_run().await;
             }
             self.waiters.wait_for_callers().await;

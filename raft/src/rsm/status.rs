@@ -2,14 +2,18 @@
 
 pub(super) mod reporter;
 pub(super) mod watermark;
+pub(super) mod window;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
 
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use traitwire::sync::Mutex;
 
 use self::watermark::Watermark;
+use self::window::{TimedTurn, Window};
 use super::guard::release::Release;
 use super::guard::standing::{Readiness, Standing};
 use super::idempotency::KeyUsage;
@@ -44,6 +48,8 @@ pub(super) struct ApplyStatus {
     /// Whether each service has the newest version of this binary.
     has_newest_services: AtomicBool,
     summary: Mutex<Summary>,
+    /// The window for entries in flight, and when the last turn has ended.
+    window: Mutex<(Window, Instant)>,
     /// Wakes the leader's task of checks: a command has panicked, or a snapshot waits.
     pub(super) check_wanted: Notify,
 }
@@ -155,8 +161,30 @@ impl ApplyStatus {
             has_newest_services: AtomicBool::new(false),
             is_current: AtomicBool::new(false),
             summary: Mutex::default(),
+            window: Mutex::new((Window::default(), Instant::now())),
             check_wanted: Notify::new(),
         }
+    }
+
+    /// The window for entries in flight, and when it was last changed.
+    pub(super) fn window(&self) -> (Window, Instant) {
+        *self.window.lock()
+    }
+
+    /// Notes a turn that has applied `applied` of the entries that were `in_flight` when it `began`. Returns its time.
+    pub(super) fn note_turn(&self, began: Instant, in_flight: usize, applied: usize) -> Duration {
+        let now = Instant::now();
+        let time = now - began;
+        let (window, changed_at) = &mut *self.window.lock();
+        let pause = began.saturating_duration_since(*changed_at);
+        *window = window.after(TimedTurn { pause, in_flight, applied, time });
+        *changed_at = now;
+        time
+    }
+
+    /// How many entries of a log that ends at `last_index` are not applied.
+    pub(super) fn unapplied(&self, last_index: Index) -> usize {
+        usize::try_from(last_index.saturating_sub(self.applied.get())).unwrap_or(usize::MAX)
     }
 
     pub(super) fn summary(&self) -> MutexGuard<'_, Summary> {

@@ -1,15 +1,17 @@
 //! Makes commands wait for memory and disk, or refuses them, before they enter the log.
 //!
-//! [`Admission::admit`] asks three bounds, in this order, and gives one [`Permit`] for all of them:
+//! [`Admission::admit`] asks four bounds, in this order, and gives one [`Permit`] for all of them:
 //!
 //! | what must have room | file |
 //! |---|---|
 //! | the memory for the replies, idempotency keys and timers that commands leave behind | `memory.rs` |
+//! | the applier, which must get through the entries in flight soon | `backlog.rs` |
 //! | the log, for large commands that its disk has yet to write | `disk.rs` |
 //! | the quota and the disks of a quorum, also for the changed rows that wait for them | `disk.rs` |
 //!
 //! A node that does not lead lets all commands pass. Its log refuses them, and names the leader.
 
+mod backlog;
 mod disk;
 mod memory;
 
@@ -17,6 +19,7 @@ use std::sync::{Arc, MutexGuard};
 
 use tokio::sync::{Mutex, OwnedSemaphorePermit};
 
+use self::backlog::Lines;
 use self::memory::{InFlightRoom, MemoryShare};
 use super::submission::Submission;
 use crate::RaftHandle;
@@ -39,6 +42,7 @@ pub(in crate::rsm) struct Admission {
     /// They count until the log has limits.
     own_limits: MemoryLimits,
     in_flight_room: InFlightRoom,
+    lines: Lines,
     /// The commands that wait for changed rows to reach the disk take this in turn.
     stalled_commands: Mutex<()>,
 }
@@ -63,14 +67,14 @@ impl Permit<'_> {
 pub(super) enum Refusal {
     /// The first one lacks memory. The next may still fit.
     Memory(ReplyErr),
-    /// The disk has no room for this many, which had memory.
-    Disk { count: usize, error: ReplyErr },
+    /// The window or the disk has no room for this many, which had memory.
+    Together { count: usize, error: ReplyErr },
 }
 
 impl From<Refusal> for ReplyErr {
     fn from(refusal: Refusal) -> Self {
         match refusal {
-            Refusal::Memory(error) | Refusal::Disk { error, .. } => error,
+            Refusal::Memory(error) | Refusal::Together { error, .. } => error,
         }
     }
 }
@@ -92,16 +96,19 @@ impl Admission {
             waiters,
             own_limits: reporter.limits,
             in_flight_room: InFlightRoom::default(),
+            lines: Lines::default(),
             stalled_commands: Mutex::default(),
         }
     }
 
     /// Waits until the first of these commands fits, and admits as many as fit with it.
     pub(super) async fn admit(&self, commands: &[Submission<'_>]) -> Result<Permit<'_>, Refusal> {
-        let memory = self.admit_to_memory(commands).await.map_err(Refusal::Memory)?;
-        let count = memory.count;
+        let mut memory = self.admit_to_memory(commands).await.map_err(Refusal::Memory)?;
+        let in_window = self.admit_to_window(&commands[..memory.count]).await;
+        let count = in_window.map_err(|error| Refusal::Together { count: memory.count, error })?;
+        memory.count = count;
         let commands = &commands[..count];
-        let no_disk = |error| Refusal::Disk { count, error };
+        let no_disk = |error| Refusal::Together { count, error };
         let unwritten = self.reserve_log_space(commands).await.map_err(no_disk)?;
         let disk = self.admit_to_disk(commands).await.map_err(no_disk)?;
         Ok(Permit { memory, unwritten, _disk: disk })

@@ -102,7 +102,7 @@ impl DynRsm {
             };
             let (count, submitted) = match admitted {
                 Ok(permit) => (permit.count(), self.submit_admitted(rest, permit).await),
-                Err(Refusal::Disk { count, error }) => (count, Err(error)),
+                Err(Refusal::Together { count, error }) => (count, Err(error)),
                 Err(Refusal::Memory(error)) => {
                     outcomes.push(Err(error).into());
                     continue;

@@ -7,6 +7,7 @@ mod consistency;
 mod contract;
 mod effects;
 mod exposure;
+mod floods;
 mod forms;
 mod in_force;
 mod inspect;
