@@ -332,7 +332,7 @@ impl Drop for RunningHandler {
             let handler = std::mem::replace(&mut self.handler, placeholder);
             // Thousands of them may go on at the same moment, and the task that has paced them is gone.
             #[cfg(feature = "server")]
-            let handler = crate::server::paced(handler);
+            let handler = crate::server::paced(false, handler);
             runtime.spawn(handler.instrument(span));
         }
     }

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Notify;
 
 use super::key_set::{ChangedKeys, KeySet, Name};
+use crate::services::kv::TXN_PARTS_MAX;
 
 /// A watcher of at most this many keys and prefixes is found by their names.
 const NAMES_MAX: usize = 8;
@@ -20,7 +21,7 @@ const NAMES_MAX: usize = 8;
 const PREFIX_BYTES_MAX: usize = 256;
 
 /// A revision with more keys, which no transaction has, is searched for each name instead.
-const LOOKED_UP_KEYS_MAX: usize = 128;
+const LOOKED_UP_KEYS_MAX: usize = TXN_PARTS_MAX;
 
 /// What a watcher has not looked at yet. Only used while the events are locked, except for `changed`.
 #[derive(Debug)]

@@ -123,8 +123,8 @@ pub(super) fn run<F: Future>(is_peer: impl Fn() -> bool, mut future: Pin<&mut F>
 }
 
 /// The same for work that has a task of its own.
-pub(crate) async fn paced<F: Future + ?Sized>(mut future: Pin<Box<F>>) -> F::Output {
-    run(|| false, Pin::new(&mut future)).await
+pub(crate) async fn paced<F: Future + ?Sized>(is_peer: bool, mut future: Pin<Box<F>>) -> F::Output {
+    run(|| is_peer, Pin::new(&mut future)).await
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ impl Memory {
             connections: Arc::clone(&clients.connections),
             streams: Arc::clone(&clients.streams),
             replies: Arc::clone(&clients.replies),
-            // A peer must learn how a command has ended. It applies its own limit to its caller.
+            // Peers bound their replies themselves, and no protocol converts those.
             reply_bytes_max: usize::MAX,
             ..Self::with_bodies(limits, limits.total_peer_body_bytes, None)
         }

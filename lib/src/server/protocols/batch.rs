@@ -181,8 +181,7 @@ async fn answer_batch(state: &ServerState, body: &Bytes, context: RequestContext
 /// Runs the rest of a batch on a task of its own.
 fn spawn(is_peer: bool, rest: impl Future<Output = ()> + Send + 'static) {
     // A box keeps the task from having room for the future twice.
-    let mut rest = Box::pin(rest);
-    tokio::spawn(async move { pace::run(|| is_peer, rest.as_mut()).await }.in_current_span());
+    tokio::spawn(pace::paced(is_peer, Box::pin(rest)).in_current_span());
 }
 
 /// The elements of a batch as parts of its body.

@@ -1,6 +1,5 @@
 //! From an HTTP request to a WebSocket (RFC 6455, section 4.2).
 
-use std::pin::pin;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -88,7 +87,7 @@ pub(in crate::server) fn upgrade(
         connection.continue_with(session);
     } else {
         // An application owns the connection.
-        tokio::spawn(async move { pace::run(|| is_peer, pin!(session)).await }.in_current_span());
+        tokio::spawn(pace::paced(is_peer, session).in_current_span());
     }
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
