@@ -30,7 +30,7 @@ use compact_str::CompactString;
 use traitwire::{KVError, RpcError, RpcResult, Version};
 use traitwire_raft::rsm::{ApplyContext, Digest};
 
-use self::change::Event;
+use self::change::Changes;
 pub use self::events::{Events, KEPT_BYTES_MAX, Page, View, Watcher};
 use self::json_size::{escapes, json_bytes};
 use self::leases::Leases;
@@ -83,7 +83,7 @@ pub struct KvState {
     /// What this node reports to watchers. It is not a part of the replicated state.
     events: Arc<Events>,
     /// The changes of the current command, which are added to `events` together when it has finished.
-    changes: Vec<Event>,
+    changes: Changes,
 }
 
 impl KvState {
@@ -187,7 +187,7 @@ impl KvState {
         self.revision = cx.revision();
         let expired = self.expire_due_leases(cx);
         let reply = run(self, expired);
-        self.events.add(&mut self.changes);
+        self.events.add(self.changes.finish());
         // If leases have expired, the timer may have just fired. It is needed again even if the next lease is due at
         // the same time, as when more have expired than one command removes.
         if self.leases.next_due_ms() != due_before || expired > 0 {
@@ -254,7 +254,7 @@ impl KvState {
         let Self { store, changes, revision, sum, escape_bytes, .. } = self;
         // The closure runs only if the put succeeds, and gets the value that it replaces.
         let (version, result) = store.put_at(*revision, key, value, expected, |previous| {
-            changes.push(Event::new(*revision, key, expected + 1, Some(value), previous));
+            changes.push(*revision, key, expected + 1, Some(value), previous);
             *sum = sum.wrapping_add(record_hash(key, value, expected + 1));
             // `escapes` is the number of bytes that JSON adds to a text.
             *escape_bytes += escapes(value);
@@ -279,7 +279,7 @@ impl KvState {
     /// Removes a key, and notes the change for watchers. Returns the version that it had; 0 if it did not exist.
     fn remove(&mut self, key: &str) -> Version {
         let Some((value, version)) = self.store.get(key) else { return 0 };
-        self.changes.push(Event::new(self.revision, key, 0, None, Some(value)));
+        self.changes.push(self.revision, key, 0, None, Some(value));
         self.sum = self.sum.wrapping_sub(record_hash(key, value, version));
         self.escape_bytes -= escapes(key) + escapes(value);
         let (_, removed) = self.store.remove(key, version);

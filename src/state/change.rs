@@ -5,6 +5,10 @@ use traitwire_raft::rsm::EventLog;
 
 use crate::services::watch::{Change, ChangeKind};
 
+/// One command copies at most this much of the values that it replaces, twice what a watcher can be sent. It may delete
+/// the whole store, which a node has neither the memory nor the time to copy.
+const PREVIOUS_BYTES_MAX: usize = 32 << 20;
+
 /// A change of a key.
 #[derive(Debug)]
 pub(super) struct Event<Text = String> {
@@ -33,6 +37,42 @@ enum Previous {
     Kept,
     /// It was freed to save memory, so a watcher that wants it cannot continue.
     Dropped,
+}
+
+/// The changes of the command that is running.
+#[derive(Debug, Default)]
+pub(super) struct Changes {
+    events: Vec<Event>,
+    /// The length of the previous values among them.
+    previous_bytes: usize,
+}
+
+impl Changes {
+    /// Notes a change, as [`Event::new`] takes it.
+    pub(super) fn push(
+        &mut self,
+        revision: u64,
+        key: &str,
+        version: Version,
+        value: Option<&str>,
+        previous: Option<&str>,
+    ) {
+        let previous_bytes = self.previous_bytes + previous.map_or(0, str::len);
+        if previous_bytes <= PREVIOUS_BYTES_MAX {
+            self.previous_bytes = previous_bytes;
+            self.events.push(Event::new(revision, key, version, value, previous));
+        } else {
+            let mut event = Event::new(revision, key, version, value, Some(""));
+            event.drop_previous();
+            self.events.push(event);
+        }
+    }
+
+    /// Ends the command. Its changes must be taken out of the list.
+    pub(super) fn finish(&mut self) -> &mut Vec<Event> {
+        self.previous_bytes = 0;
+        &mut self.events
+    }
 }
 
 impl Event {
@@ -82,6 +122,25 @@ impl<Text: AsRef<str>> Event<Text> {
             value: (version > 0).then(|| value.to_owned()),
             version,
             previous: (with_previous && previous == Previous::Kept).then(|| before.to_owned()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_command_copies_only_so_many_previous_values() {
+        let half = "v".repeat(PREVIOUS_BYTES_MAX / 2);
+        let mut changes = Changes::default();
+        for revision in [1, 2] {
+            for previous in [Some(&*half), Some(&*half), Some("v"), None] {
+                changes.push(revision, "key", 1, Some("new"), previous);
+            }
+            let events = std::mem::take(changes.finish());
+            assert!(events.iter().map(Event::lacks_previous).eq([false, false, true, false]));
+            assert_eq!(events[2].change(false).value.as_deref(), Some("new"));
         }
     }
 }
