@@ -123,7 +123,9 @@ pub use machine::supported::program_versions;
 pub use machine::version::MACHINERY;
 #[doc(hidden)]
 pub use machine::{cbor::Survey, parts::PartType, parts::Tree};
-pub(crate) use memory::{is_short_of_memory, memory_limit};
+#[doc(hidden)]
+pub use memory::is_short_of_memory;
+pub(crate) use memory::memory_limit;
 pub(crate) use space::shares::{backups_max, server_limits};
 #[cfg(feature = "cli")]
 pub(crate) use state::dyn_machine::CheckedSnapshot;

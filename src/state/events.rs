@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use traitwire::stream::Shared;
 use traitwire::sync::Mutex;
 use traitwire::{Code, RpcError, RpcResult};
-use traitwire_raft::rsm::{EventLog, events_gone};
+use traitwire_raft::rsm::{EventLog, events_gone, is_short_of_memory};
 
 use super::change::{Event, Head};
 use super::json_size::json_bytes;
@@ -130,6 +130,7 @@ impl Events {
             ring.log.push(event.revision, event.head, event.text);
         }
         ring.log.trim(KEPT_BYTES_MAX);
+        self.scans.end_newer_if(is_short_of_memory);
         if ring.unannounced_bytes >= PROGRESS_BYTES {
             ring.unannounced_bytes = 0;
             // Idle watchers report the revision now. Scans whose later changes are no longer all kept are ended.

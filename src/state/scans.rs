@@ -2,6 +2,9 @@
 //!
 //! A copy keeps the values alive that are overwritten meanwhile. So there are few copies, and one is taken from its
 //! reader once the changes after it are no longer kept: that watcher could not continue anyway.
+//!
+//! Copies of different ages cost far more than one, because a small write can duplicate all that its part has gathered
+//! since the oldest of them. So a node that is short of memory keeps only one.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -67,13 +70,25 @@ impl Scans {
 
     /// Frees the copies that were made before `revision`. Their readers get an error in place of the next part.
     pub(super) fn end_before(&self, revision: u64) {
-        for (_, unread) in self.open.lock().extract_if(.., |(frozen_at, _)| *frozen_at < revision) {
-            let Some(unread) = unread.upgrade() else { continue };
-            // The copy is freed after its lock is released.
-            let frozen = unread.lock().take();
-            drop(frozen);
+        self.open.lock().extract_if(.., |(frozen_at, _)| *frozen_at < revision).for_each(|(_, unread)| end(&unread));
+    }
+
+    /// Frees all copies but one if the node `is_short` of memory. The oldest stays, so that some reader gets through.
+    pub(super) fn end_newer_if(&self, is_short: impl FnOnce() -> bool) {
+        if SCANS_MAX - self.places.available_permits() > 1 && is_short() {
+            let mut open = self.open.lock();
+            let oldest = open.iter().position(|(_, unread)| unread.strong_count() > 0);
+            let kept = oldest.map_or(0, |place| place + 1);
+            open.drain(kept..).for_each(|(_, unread)| end(&unread));
         }
     }
+}
+
+fn end(unread: &Weak<Unread>) {
+    let Some(unread) = unread.upgrade() else { return };
+    // The copy is freed after its lock is released.
+    let frozen = unread.lock().take();
+    drop(frozen);
 }
 
 impl Scan {
@@ -107,5 +122,20 @@ mod tests {
         assert!(codes.eq([Some(Code::OutOfRange), Some(Code::OutOfRange), None]));
         drop(open);
         assert_eq!(scans.places.available_permits(), SCANS_MAX);
+    }
+
+    #[tokio::test]
+    async fn a_node_that_is_short_of_memory_keeps_the_oldest_copy_that_is_read() {
+        let scans = Scans::default();
+        let store = Store::new();
+        let mut open = Vec::new();
+        for revision in 0..4 {
+            open.push(scans.admit().await.unwrap()(&store, revision));
+        }
+        open.remove(0);
+        for (is_short, expected) in [(false, [true; 3]), (true, [true, false, false])] {
+            scans.end_newer_if(|| is_short);
+            assert!(open.iter().map(|scan| scan.next_part().is_ok()).eq(expected), "{is_short}");
+        }
     }
 }

@@ -41,7 +41,7 @@ pub(crate) fn memory_limit() -> Option<u64> {
 }
 
 /// Whether so little memory is left that the calls in flight could use it up, if each took its whole share.
-pub(crate) fn is_short_of_memory() -> bool {
+pub fn is_short_of_memory() -> bool {
     thread_local! {
         static LAST_ANSWER: Cell<Option<(Instant, bool)>> = const { Cell::new(None) };
     }
