@@ -11,9 +11,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use traitwire::codegen::Unwritten;
-use traitwire::sync::Mutex;
 use traitwire::{RpcError, RpcResult};
 
 use super::hash_of;
@@ -22,12 +21,11 @@ use super::hash_of;
 pub(super) const LARGE_BYTES: usize = 256 << 10;
 /// How long a large answer waits for another thread.
 const PERMIT_WAIT_MAX: Duration = Duration::from_millis(500);
-/// After that wait, the thread of the node writes one such answer in this time. If it wrote all of them at once, an
-/// overload would delay its heartbeats.
-const INLINE_INTERVAL: Duration = Duration::from_millis(50);
+/// After that wait, it looks this often whether the spare permit is free.
+const SPARE_INTERVAL: Duration = Duration::from_millis(50);
 /// An answer in the making counts toward no budget, and takes about three times its size. So a node that is short of
-/// memory makes no second one beside that of the other thread, unless it is at most this large.
-pub(super) const INLINE_BYTES_WHILE_SHORT: usize = 4 << 20;
+/// memory makes none with the spare permit, unless it is at most this large.
+pub(super) const SPARE_BYTES_WHILE_SHORT: usize = 4 << 20;
 /// How many queries with large answers are remembered. A query replaces another whose hash selects the same slot.
 const SLOTS: usize = 256;
 /// The lowest six bits of a slot hold the size of the answer as an exponent: 22 for 3 MB, which is below 2^22 bytes.
@@ -43,8 +41,8 @@ pub(crate) struct LargeAnswers {
     has_any: AtomicBool,
     /// Held while such an answer is written, so that few are in memory, and a core is left to the rest of the node.
     permits: Arc<Semaphore>,
-    /// When the thread of the node last took a large answer.
-    last_inline: Mutex<Option<Instant>>,
+    /// One more. Nobody queues for it, so it never goes to a call that is not being polled.
+    spare: Arc<Semaphore>,
 }
 
 impl Default for LargeAnswers {
@@ -56,7 +54,7 @@ impl Default for LargeAnswers {
             queries: [const { AtomicU64::new(0) }; SLOTS],
             has_any: AtomicBool::new(false),
             permits: Arc::new(Semaphore::new(permits)),
-            last_inline: Mutex::default(),
+            spare: Arc::new(Semaphore::new(1)),
         }
     }
 }
@@ -90,10 +88,9 @@ impl LargeAnswers {
 
     /// Waits for a permit to encode a large answer on another thread.
     ///
-    /// After [`PERMIT_WAIT_MAX`], it may give up and return `None`: the thread of the node then does the work instead.
-    /// Only one call gives up in each [`INLINE_INTERVAL`], and the others wait on. The wait must end, because the next
-    /// permit may go to a call that nobody polls at the moment.
-    pub(super) async fn permit(&self) -> Option<OwnedSemaphorePermit> {
+    /// The next permit may go to a call that nobody polls at the moment. So after [`PERMIT_WAIT_MAX`], this one takes
+    /// the spare permit as soon as that is free. It gives up instead, with `None`, unless it `may_take_spare`.
+    pub(super) async fn permit(&self, may_take_spare: impl Fn() -> bool) -> Option<OwnedSemaphorePermit> {
         // The same future serves all rounds, so that this call keeps its position in the queue.
         let mut acquire = Box::pin(self.permits.clone().acquire_owned());
         let mut wait = PERMIT_WAIT_MAX;
@@ -101,12 +98,10 @@ impl LargeAnswers {
             if let Ok(permit) = timeout(wait, &mut acquire).await {
                 return permit.ok();
             }
-            let mut last_inline = self.last_inline.lock();
-            if last_inline.is_none_or(|last| last.elapsed() >= INLINE_INTERVAL) {
-                *last_inline = Some(Instant::now());
-                return None;
+            if let Ok(spare) = self.spare.clone().try_acquire_owned() {
+                return may_take_spare().then_some(spare);
             }
-            wait = INLINE_INTERVAL;
+            wait = SPARE_INTERVAL;
         }
     }
 
@@ -124,9 +119,9 @@ impl LargeAnswers {
     }
 }
 
-/// Whether the thread of the node may take an answer that has got no permit.
-pub(super) fn may_encode_inline(expected_bytes: usize, is_short_of_memory: impl FnOnce() -> bool) -> bool {
-    expected_bytes <= INLINE_BYTES_WHILE_SHORT || !is_short_of_memory()
+/// Whether an answer may be made beside those that have the usual permits.
+pub(super) fn may_take_spare(expected_bytes: usize, is_short_of_memory: impl FnOnce() -> bool) -> bool {
+    expected_bytes <= SPARE_BYTES_WHILE_SHORT || !is_short_of_memory()
 }
 
 /// Calls `write`, which encodes an answer as JSON into the empty `buffer`, and returns that text. A panic during
@@ -138,26 +133,32 @@ pub(super) fn encode_answer(write: &mut Unwritten, buffer: String) -> RpcResult<
 
 #[cfg(test)]
 mod tests {
+    use tokio::time::{Instant, sleep};
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn answers_without_a_turn_are_not_all_written_at_once() {
         let large = LargeAnswers::default();
         let began = Instant::now();
+        let encoding = SPARE_INTERVAL * 5 / 2;
         large.permits.forget_permits(usize::MAX);
         let waited = async || {
-            assert!(large.permit().await.is_none());
-            began.elapsed()
+            let _spare = large.permit(|| true).await.unwrap();
+            let waited = began.elapsed();
+            sleep(encoding).await;
+            waited
         };
         let mut times = <[_; 3]>::from(tokio::join!(waited(), waited(), waited()));
         times.sort();
-        assert_eq!(times, [0, 1, 2].map(|before| PERMIT_WAIT_MAX + before * INLINE_INTERVAL));
+        assert_eq!(times, [0, 1, 2].map(|before| PERMIT_WAIT_MAX + before * 3 * SPARE_INTERVAL));
+        assert!(large.permit(|| false).await.is_none());
     }
 
     #[test]
-    fn a_node_that_is_short_of_memory_takes_only_smaller_answers_on_its_own_thread() {
+    fn a_node_that_is_short_of_memory_gives_the_spare_permit_only_to_smaller_answers() {
         for (mib, is_short, expected) in [(4, true, true), (8, true, false), (64, false, true)] {
-            assert_eq!(may_encode_inline(mib << 20, || is_short), expected, "{mib} MiB, {is_short}");
+            assert_eq!(may_take_spare(mib << 20, || is_short), expected, "{mib} MiB, {is_short}");
         }
     }
 

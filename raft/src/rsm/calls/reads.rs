@@ -13,7 +13,7 @@ use traitwire::codegen::{Unwritten, Verbatim};
 use traitwire::{Code, RpcResult};
 
 use super::rows::{Query, QueryTurn};
-use crate::rsm::large::{INLINE_BYTES_WHILE_SHORT, LARGE_BYTES, LargeAnswers, encode_answer, may_encode_inline};
+use crate::rsm::large::{LargeAnswers, SPARE_BYTES_WHILE_SHORT, encode_answer, may_take_spare};
 use crate::rsm::memory::is_short_of_memory;
 use crate::rsm::state::AppliedState;
 use crate::rsm::{ApplyContext, DynMachine, DynRsm, deadline, not_submitted, refused, stopping, undecodable};
@@ -108,16 +108,16 @@ impl DynRsm {
         read: impl FnOnce(&ApplyContext, &dyn DynMachine) -> Result<RpcResult<Unwritten>, E>,
     ) -> Result<Result<RpcResult<String>, E>, ReplyErr> {
         // A size is expected only if the last answer was large. The permit comes before the read, so that only a few
-        // large values are in memory at a time. If the wait for it is given up, this thread encodes the answer.
+        // large values are in memory at a time.
         let mut large = None;
         if let Some(expected_bytes) = self.large.expected_bytes(query) {
-            large = self.large.permit().await.map(|permit| (permit, expected_bytes));
-            if large.is_none() && !may_encode_inline(expected_bytes, is_short_of_memory) {
+            let Some(permit) = self.large.permit(|| may_take_spare(expected_bytes, is_short_of_memory)).await else {
                 return Err(ReplyErr::Exhausted(format!(
-                    "this node is short of memory, so it encodes answers of more than {INLINE_BYTES_WHILE_SHORT} bytes \
+                    "this node is short of memory, so it encodes answers of more than {SPARE_BYTES_WHILE_SHORT} bytes \
                      one after the other: try again later"
                 )));
-            }
+            };
+            large = Some((permit, expected_bytes));
         }
         let mut own_turn = None;
         if turn_of_batch.is_none() && self.read_ahead().is_needed() {
@@ -151,7 +151,7 @@ impl DynRsm {
         let bytes = match &answer {
             Ok(json) => json.len(),
             // The encoder has stopped at its limit, and the next attempt will take as long.
-            Err(error) if error.code() == Code::ResourceExhausted => LARGE_BYTES,
+            Err(error) if error.code() == Code::ResourceExhausted => SPARE_BYTES_WHILE_SHORT,
             Err(_) => 0,
         };
         self.large.note(query, bytes);
