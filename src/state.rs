@@ -227,7 +227,7 @@ impl KvState {
     fn remove_lease(&mut self, lease: u64) -> bool {
         let Some(keys) = self.leases.remove(lease) else { return false };
         for key in keys {
-            self.remove(&key);
+            self.remove_detached(&key);
         }
         true
     }
@@ -278,15 +278,20 @@ impl KvState {
 
     /// Removes a key, and notes the change for watchers. Returns the version that it had; 0 if it did not exist.
     fn remove(&mut self, key: &str) -> Version {
-        let Some((value, version)) = self.store.get(key) else { return 0 };
-        self.changes.push(self.revision, key, 0, None, Some(value));
-        self.sum = self.sum.wrapping_sub(record_hash(key, value, version));
-        self.escape_bytes -= escapes(key) + escapes(value);
-        let (_, removed) = self.store.remove(key, version);
-        debug_assert_eq!(removed, Ok(()), "the key has this version");
-        self.names.remove(key);
         // This detaches the key from its lease, if it has one.
         self.leases.attach(key, None);
+        self.remove_detached(key)
+    }
+
+    /// The same for a key without a lease.
+    fn remove_detached(&mut self, key: &str) -> Version {
+        let Self { store, changes, revision, sum, escape_bytes, .. } = self;
+        let version = store.remove(key, |value, version| {
+            changes.push(*revision, key, 0, None, Some(value));
+            *sum = sum.wrapping_sub(record_hash(key, value, version));
+            *escape_bytes -= escapes(key) + escapes(value);
+        });
+        self.names.remove(key);
         version
     }
 

@@ -134,19 +134,16 @@ impl Store {
         (version + 1, Ok(()))
     }
 
-    /// Removes `key` if it is at `version`. Returns the version of the key afterwards, and why nothing was removed if
-    /// that is the case.
-    pub fn remove(&mut self, key: &str, version: Version) -> (Version, Result<(), KVError>) {
+    /// Removes `key`, after `removing` has seen its value and its version. Returns that version; 0 if there is no such
+    /// key.
+    pub fn remove(&mut self, key: &str, removing: impl FnOnce(&str, Version)) -> Version {
         let hash = self.hash(key);
-        match self.record(hash, key) {
-            None => (0, Err(KVError::NoKey)),
-            Some(before) if before.version == version => {
-                // Writing version 0 removes the key.
-                self.write(hash, key, Found { value: "", version: 0, revision: 0 }, Some(before.bytes()));
-                (0, Ok(()))
-            }
-            Some(before) => (before.version, Err(KVError::Version)),
-        }
+        let Some(before) = self.record(hash, key) else { return 0 };
+        let version = before.version;
+        removing(text(before.value), version);
+        // Writing version 0 removes the key.
+        self.write(hash, key, Found { value: "", version: 0, revision: 0 }, Some(before.bytes()));
+        version
     }
 
     /// Sets a key as a snapshot has it. Version 0 removes it.
@@ -343,9 +340,9 @@ mod tests {
             let value = random.alphanumeric().to_string().repeat(length);
             let (_, version) = model.get(&key).cloned().unwrap_or_default();
             if version > 0 && random.u8(..10) == 0 {
-                assert_eq!(store.remove(&key, version + 1), (version, Err(KVError::Version)));
-                assert_eq!(store.remove(&key, version), (0, Ok(())));
-                model.remove(&key);
+                let (before, _) = model.remove(&key).unwrap();
+                assert_eq!(store.remove(&key, |value, seen| assert_eq!((value, seen), (&*before, version))), version);
+                assert_eq!(store.remove(&key, |_, _| panic!("it is gone")), 0);
                 continue;
             }
             assert_eq!(store.put(&key, &value, version), (version + 1, Ok(())));
@@ -381,7 +378,7 @@ mod tests {
         let value = "v".repeat(10_000);
         (0..500).for_each(|key| assert_eq!(store.put(&key.to_string(), &value, 0), (1, Ok(()))));
         let frozen = store.freeze();
-        (0..500).for_each(|key| assert_eq!(store.remove(&key.to_string(), 1), (0, Ok(()))));
+        (0..500).for_each(|key| assert_eq!(store.remove(&key.to_string(), |_, _| ()), 1));
         drop(frozen);
         for version in 0..(store.parts.len() * WRITES_PER_MERGE) as u64 {
             assert_eq!(store.put("hot", "", version), (version + 1, Ok(())));
@@ -400,7 +397,7 @@ mod tests {
             let key = random.usize(..500 + revision as usize / 20).to_string();
             let version = model.get(&key).map_or(0, |(_, version, _)| *version);
             if version > 0 && random.u8(..4) == 0 {
-                assert_eq!(store.remove(&key, version), (0, Ok(())));
+                assert_eq!(store.remove(&key, |_, _| ()), version);
                 model.remove(&key);
             } else {
                 let value: Arc<str> = random.alphanumeric().to_string().repeat(random.usize(..2_000)).into();

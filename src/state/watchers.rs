@@ -136,7 +136,8 @@ impl Watchers {
                 self.notify_by_name(key.as_bytes(), revision);
             }
         }
-        if are_few && self.others.is_empty() {
+        let are_all_notified = are_few || (self.keys.is_empty() && self.prefixes.is_empty());
+        if are_all_notified && self.others.is_empty() {
             return;
         }
         let changed = ChangedKeys::new(keys);
