@@ -3,6 +3,7 @@
 //! A backup reads the node's state from memory, frozen when the backup begins. It writes nothing to the node's disk,
 //! and so works even if that is full. A command that changes a part of the state copies this part first if a backup has
 //! yet to read it. Each backup can therefore take as much memory as the state, and a node serves only one or two.
+//! It ends them if that memory runs short.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -10,13 +11,13 @@ use std::sync::{Arc, MutexGuard, Weak};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use traitwire::log::LogThrottle;
 use traitwire::sync::Mutex;
 use traitwire::{Code, RpcError, RpcResult};
 
 use crate::RaftHandle;
-use crate::rsm::{backups_max, memory_limit};
+use crate::rsm::{HeldAtFreeze, backups_max, memory_limit};
 use crate::services::backup::{BackupPiece, ReadBackupArgs};
 use crate::services::raft::SnapshotBytes;
 
@@ -24,6 +25,8 @@ use crate::services::raft::SnapshotBytes;
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// How long a node keeps a backup in any case.
 const KEPT_MAX: Duration = Duration::from_secs(6 * 60 * 60);
+/// How often a backup looks at the memory of its node. Commands replace some megabytes in this time.
+const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The size of a piece. It is small because the thread that serves all other calls encodes it.
 const PIECE_BYTES: usize = 256 << 10;
 /// After each piece, a backup rests for as long as reading it took, but at most this. So it takes at most half of a
@@ -100,6 +103,9 @@ impl Backups {
         };
         // Weak references: the task must keep neither a backup that has ended nor the node alive.
         tokio::spawn(end_when_abandoned(Arc::downgrade(self), backup, Arc::downgrade(&running)));
+        if let Some(held) = HeldAtFreeze::now() {
+            tokio::spawn(end_when_outgrown(Arc::downgrade(self), backup, Arc::downgrade(&running), held));
+        }
         backup
     }
 
@@ -109,8 +115,8 @@ impl Backups {
         let ReadBackupArgs { backup, offset } = args;
         let running = self.running().get(&backup).cloned().ok_or_else(|| {
             let message = format!(
-                "backup {backup} does not exist: it was not read for {IDLE_MAX:?}, the node has restarted, or a load \
-                 balancer has picked another node. Begin a new one"
+                "backup {backup} does not exist: it was not read for {IDLE_MAX:?}, the node has restarted or run \
+                 short of memory, or a load balancer has picked another node. Begin a new one"
             );
             RpcError::new(Code::NotFound, message).not_executed()
         })?;
@@ -158,6 +164,19 @@ async fn end_when_abandoned(backups: Weak<Backups>, backup: u64, running: Weak<R
         if was_running {
             log_throttled(|| tracing::warn!(backup, "ended an abandoned backup"));
         }
+    }
+}
+
+/// Ends a backup once it may have taken too much memory. Returns when the backup has ended, for whatever reason.
+async fn end_when_outgrown(backups: Weak<Backups>, backup: u64, running: Weak<Running>, held: HeldAtFreeze) {
+    while running.strong_count() > 0 {
+        if held.is_outgrown() {
+            if backups.upgrade().is_some_and(|backups| backups.end(backup)) {
+                log_throttled(|| tracing::warn!(backup, "ended a backup, because the node has run short of memory"));
+            }
+            return;
+        }
+        sleep(MEMORY_CHECK_INTERVAL).await;
     }
 }
 

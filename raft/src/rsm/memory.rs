@@ -18,6 +18,9 @@ pub(super) const OVERHEAD_BYTES: u64 = 128 << 20;
 /// About what the shares of bodies, replies, streams and uncommitted entries add up to on the largest node.
 const IN_FLIGHT_BYTES_MAX: u64 = 512 << 20;
 
+/// While memory is short, the process may grow by this part of it beside a frozen state.
+const FROZEN_GROWTH_PART: u64 = 8;
+
 /// A busy server asks about a shortage for each call, and reading the answer takes longer than a call.
 const ANSWER_LIFETIME: Duration = Duration::from_millis(1);
 
@@ -54,6 +57,30 @@ pub fn is_short_of_memory() -> bool {
     let is_short = resident_bytes() > shortage_begins_at(memory);
     LAST_ANSWER.set(Some((Instant::now(), is_short)));
     is_short
+}
+
+/// The memory that the process held when it froze a state for a caller. It grows as commands replace what is frozen.
+#[derive(Clone, Copy)]
+pub(crate) struct HeldAtFreeze {
+    memory: u64,
+    held_bytes: u64,
+}
+
+impl HeldAtFreeze {
+    /// `None` if the memory has no known limit.
+    pub(crate) fn now() -> Option<Self> {
+        memory_limit().map(|memory| Self { memory, held_bytes: resident_bytes() })
+    }
+
+    /// Whether the frozen state must be given up.
+    pub(crate) fn is_outgrown(self) -> bool {
+        is_short_of_memory() && self.is_outgrown_at(resident_bytes())
+    }
+
+    /// A shortage alone is no reason: a node in trouble needs its backup most.
+    fn is_outgrown_at(self, held_bytes: u64) -> bool {
+        held_bytes > shortage_begins_at(self.memory).max(self.held_bytes + self.memory / FROZEN_GROWTH_PART)
+    }
 }
 
 /// The state stops growing at half of the memory. So a shortage begins above that, where a full node does not get by
@@ -129,6 +156,16 @@ mod tests {
     fn a_shortage_begins_above_half_of_the_memory() {
         for (memory_mib, expected_mib) in [(192, 120), (384, 240), (4_096, 3_584)] {
             assert_eq!(shortage_begins_at(memory_mib << 20) >> 20, expected_mib);
+        }
+    }
+
+    #[test]
+    fn a_frozen_state_is_given_up_only_if_the_process_has_grown_into_a_shortage() {
+        for (before_mib, now_mib, expected) in
+            [(100, 300, false), (100, 321, true), (400, 464, false), (400, 465, true)]
+        {
+            let held = HeldAtFreeze { memory: 512 << 20, held_bytes: before_mib << 20 };
+            assert_eq!(held.is_outgrown_at(now_mib << 20), expected, "from {before_mib} to {now_mib} MiB");
         }
     }
 
