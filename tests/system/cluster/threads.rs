@@ -27,8 +27,17 @@ async fn callers_read_their_writes_at_every_node_and_a_batch_keeps_its_order() {
     };
     join_all((0..24).map(caller)).await;
 
+    // The first commands of a method wait apart, until the size of its replies is known.
+    let leader = RpcClient::builder(machines.url(machines.leader().await)).timeout(PATIENCE).build();
+    leader.try_call::<_, Value>("txn", &json!({ "then": [{ "get": { "key": "k" } }] })).await.unwrap();
     let arguments = |version| json!({ "key": "k", "value": "", "version": version });
-    let put = |version| json!({ "jsonrpc": "2.0", "id": version, "method": "put", "params": arguments(version) });
+    // Two methods, so that the order holds although methods take turns in a burst.
+    let put = |version| {
+        let txn =
+            json!({ "if": [{ "key": "k", "version": version }], "then": [{ "put": { "key": "k", "value": "" } }] });
+        let (method, params) = if version % 3 == 2 { ("txn", txn) } else { ("put", arguments(version)) };
+        json!({ "jsonrpc": "2.0", "id": version, "method": method, "params": params })
+    };
     let http = reqwest::Client::builder().tls_certs_only([]).build().unwrap();
     let batch = http.post(machines.url(machines.leader().await)).json(&Vec::from_iter((0..200).map(put)));
     let replies = batch.send().await.unwrap().text().await.unwrap();

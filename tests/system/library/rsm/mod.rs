@@ -50,9 +50,11 @@ async fn a_leader_that_is_cut_off_answers_its_callers() {
         let old = old.clone();
         lost.spawn(async move { old.submit_raw(&number(1_000), None).await });
     }
-    for outcome in soon(lost.join_all()).await {
-        assert!(outcome.is_err_and(|error| error.may_be_submitted()));
-    }
+    let errors = soon(lost.join_all()).await.into_iter().map(Result::unwrap_err);
+    let (in_log, before_log): (Vec<_>, Vec<_>) = errors.partition(ReplyErr::may_be_submitted);
+    // Those beyond the window of entries in flight have never entered the log, and their callers learn that.
+    assert!(!in_log.is_empty() && !before_log.is_empty());
+    assert!(before_log.iter().all(|error| matches!(error, ReplyErr::WrongLeader { .. })), "{before_log:?}");
     assert!(matches!(old.read(|count| count.count).await, Err(ReplyErr::WrongLeader { submitted: false, .. })));
     assert_eq!(cluster.add(1).await, 2);
     cluster.heal();
