@@ -236,6 +236,19 @@ async fn a_long_reply_or_item_is_refused_but_not_several_shorter_ones() {
 }
 
 #[tokio::test]
+async fn a_response_that_does_not_wait_for_the_body_says_that_the_connection_closes() {
+    let (address, _) = start(Limits::default()).await;
+    for line in ["PUT /take", "POST /%ff"] {
+        let mut socket = TcpStream::connect(address).await.unwrap();
+        let head = format!("{line} HTTP/1.1\r\nhost: localhost\r\ncontent-length: 2\r\n\r\n");
+        socket.write_all(head.as_bytes()).await.unwrap();
+        let mut response = String::new();
+        soon(socket.read_to_string(&mut response)).await.unwrap();
+        assert!(response.contains("connection: close"), "{line}: {response}");
+    }
+}
+
+#[tokio::test]
 async fn pages_are_refused_while_their_copies_are_unread() {
     let server = HttpServer::new(HolderServer::new(Hands)).json_endpoint("report", || "r".repeat(60_000));
     let mut service = server.metrics(|_| {}).into_service();

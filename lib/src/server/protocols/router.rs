@@ -115,9 +115,13 @@ async fn route(
     if mcp::is_requested(state, &head) {
         return Ok(Box::pin(mcp::answer(state, source, head, body)).await);
     }
-    let path = content::decode_path(head.uri.path())?;
+    let path = match content::decode_path(head.uri.path()) {
+        Ok(path) => path,
+        Err(error) => return Ok(source.leave_unread(&body, Rejection::from(error).into_response())),
+    };
     if state.is_only_monitoring() {
-        return monitor(state, &path, &head).ok_or_else(|| nothing_at(&path));
+        let response = monitor(state, &path, &head).unwrap_or_else(|| nothing_at(&path).into_response());
+        return Ok(source.leave_unread(&body, response));
     }
     let target = Target::at(state, path, &head);
     let descriptor = target.descriptor;
@@ -137,7 +141,7 @@ async fn route(
             return websocket::upgrade(state, source, head);
         }
         Method::GET | Method::HEAD => return Box::pin(get(state, &target.name, &head)).await,
-        _ => return Err(not_allowed(descriptor)),
+        _ => return Ok(source.leave_unread(&body, not_allowed(descriptor).into_response())),
     }
     // A caller that sends a stream writes one item on each line. The handler reads them as they arrive.
     if let Some(method) = descriptor
