@@ -340,7 +340,7 @@ mod tests {
             let value = random.alphanumeric().to_string().repeat(length);
             let (_, version) = model.get(&key).cloned().unwrap_or_default();
             if version > 0 && random.u8(..10) == 0 {
-                let (before, _) = model.remove(&key).unwrap();
+                let (before, _): (String, Version) = model.remove(&key).unwrap();
                 assert_eq!(store.remove(&key, |value, seen| assert_eq!((value, seen), (&*before, version))), version);
                 assert_eq!(store.remove(&key, |_, _| panic!("it is gone")), 0);
                 continue;
