@@ -20,6 +20,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How many puts are under way in one node when something happens to it.
 const PUTS_UNDER_WAY: u64 = 100;
 
+/// The narrowest window of a leader. At least so many of those puts enter its log, and the others may wait before it.
+const LOGGED_MIN: u64 = 4;
+
 /// Puts at one node, each on a key of its own, which end by themselves.
 fn puts_at(cluster: &Cluster, node: u64) -> JoinSet<RpcResult<PutReply>> {
     // A put's own deadline is as long as a cut-off leader keeps its role, so either of the two might answer first.
@@ -53,19 +56,19 @@ async fn effects(cluster: &Cluster) -> usize {
     found
 }
 
-/// Waits until the log of a node has grown by the puts of [`puts_at`] since `before`.
+/// Waits until the log of a node has grown by the first puts of [`puts_at`] since `before`.
 async fn has_grown(cluster: &Cluster, node: u64, before: u64) {
     let grown = async {
-        while cluster.status(node).await.is_none_or(|status| status.last_log_index < before + PUTS_UNDER_WAY) {
+        while cluster.status(node).await.is_none_or(|status| status.last_log_index < before + LOGGED_MIN) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     soon(grown).await;
 }
 
-/// A leader that only clients reach appends their puts to its log. It acknowledges none of them. After
-/// the network heals, all of them are answered as perhaps executed, and none takes effect, since another node leads by
-/// then.
+/// A leader that only clients reach appends their puts to its log. It acknowledges none of them. After the
+/// network heals, those in its log are answered as perhaps executed, and none of them takes effect, since another node
+/// leads by then. Those that have waited before the log are refused, or go to that node.
 #[tokio::test]
 async fn a_leader_that_is_cut_off_acknowledges_nothing() {
     let cluster = Cluster::start(3, NetworkConfig::reliable()).await;
@@ -73,16 +76,17 @@ async fn a_leader_that_is_cut_off_acknowledges_nothing() {
     let leader = cluster.leader().await;
     let before = cluster.status_of(leader).await.last_log_index;
     cluster.cut(leader);
-    let puts = puts_at(&cluster, leader);
+    let mut puts = puts_at(&cluster, leader);
     has_grown(&cluster, leader, before).await;
     cluster.leader_among(&cluster.others(leader)).await;
+    let mut answers: Vec<_> = std::iter::from_fn(|| puts.try_join_next()).map(Result::unwrap).collect();
+    assert!(answers.iter().all(Result::is_err), "a put that no majority has was acknowledged");
     cluster.heal();
-    let answers = soon(puts.join_all()).await;
-    for answer in answers {
-        let error = answer.expect_err("a put that no majority has was acknowledged");
-        assert_eq!((error.code(), error.executed()), (Code::Unavailable, Executed::Unknown), "{error}");
-    }
-    assert_eq!(effects(&cluster).await, 0);
+    answers.extend(soon(puts.join_all()).await);
+    let errors: Vec<_> = answers.iter().filter_map(|answer| answer.as_ref().err()).collect();
+    assert!(errors.iter().all(|error| error.code() == Code::Unavailable), "{errors:?}");
+    assert!(errors.iter().any(|error| error.executed() == Executed::Unknown), "{errors:?}");
+    assert_eq!(effects(&cluster).await, answers.len() - errors.len());
     cluster.finish().await;
 }
 
@@ -103,15 +107,18 @@ async fn a_node_that_ends_leaves_nobody_waiting() {
             cluster.machines.running[&leader].signal("TERM").await;
         }
         let answers = soon(puts.join_all()).await;
-        for answer in answers {
-            let error = answer.expect_err("a put that no majority has was acknowledged");
-            assert_eq!(error.executed(), Executed::Unknown, "{error}");
-        }
+        let refused = |answer: RpcResult<_>| answer.expect_err("a put that no majority has was acknowledged");
+        let errors: Vec<_> = answers.into_iter().map(refused).collect();
+        // Only a put that has waited before the log can be known not to have run.
+        let unknown = errors.iter().filter(|error| error.executed() == Executed::Unknown).count();
+        assert!(unknown > 0, "{errors:?}");
         if !is_killed {
             let node = cluster.machines.running.get_mut(&leader).unwrap();
             assert_eq!(node.exited().await, Some(exit::SUCCESS));
         }
         cluster.restart(leader).await;
+        cluster.heal();
+        assert!(effects(&cluster).await <= unknown, "a put that was not executed has taken effect");
         cluster.finish().await;
     }
 }
