@@ -41,7 +41,8 @@ fn own_key(put: u64) -> String {
 
 /// How many of the puts of [`puts_at`] have taken effect.
 async fn effects(cluster: &Cluster) -> usize {
-    let client = cluster.client();
+    // Those puts are not in the history of the cluster's own clients, so these reads must not be either.
+    let client = cluster.machines.client([1, 2, 3]);
     let mut found = 0;
     for put in 0..PUTS_UNDER_WAY {
         match soon(client.get(&own_key(put))).await {
