@@ -2,8 +2,10 @@
 //! would delay everything else, so another thread does it.
 //!
 //! The size of an answer is known only once it is encoded. So the node remembers the queries whose last answers were
-//! large, and expects the same of their next ones.
+//! large, and expects the same of their next ones. After a huge answer, it briefly suspects the whole method, since its
+//! callers may never ask with the same arguments twice.
 
+use std::collections::BTreeMap;
 use std::hash::Hash;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -11,8 +13,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use traitwire::codegen::Unwritten;
+use traitwire::sync::Mutex;
 use traitwire::{RpcError, RpcResult};
 
 use super::hash_of;
@@ -26,6 +29,10 @@ const SPARE_INTERVAL: Duration = Duration::from_millis(50);
 /// An answer in the making counts toward no budget, and takes about three times its size. So a node that is short of
 /// memory makes none with the spare permit, unless it is at most this large.
 pub(super) const SPARE_BYTES_WHILE_SHORT: usize = 4 << 20;
+/// From this size on, an answer can take a good part of the election timeout.
+pub(super) const HUGE_BYTES: usize = 4 << 20;
+/// How long after such an answer all queries of its method go to the other thread.
+const SUSPICION_TIME: Duration = Duration::from_secs(2);
 /// How many queries with large answers are remembered. A query replaces another whose hash selects the same slot.
 const SLOTS: usize = 256;
 /// The lowest six bits of a slot hold the size of the answer as an exponent: 22 for 3 MB, which is below 2^22 bytes.
@@ -37,6 +44,8 @@ const HASH_MASK: u64 = !SIZE_MASK;
 pub(crate) struct LargeAnswers {
     /// The hash of each query, in the slot that the hash selects, with the size of the answer in its lowest bits.
     queries: [AtomicU64; SLOTS],
+    /// When each suspected method last gave a huge answer.
+    suspects: Mutex<BTreeMap<Box<str>, Instant>>,
     /// Whether any answer was large yet. Until then, no query needs to be hashed.
     has_any: AtomicBool,
     /// Held while such an answer is written, so that few are in memory, and a core is left to the rest of the node.
@@ -52,6 +61,7 @@ impl Default for LargeAnswers {
         let permits = (cores - 1).max(1);
         Self {
             queries: [const { AtomicU64::new(0) }; SLOTS],
+            suspects: Mutex::default(),
             has_any: AtomicBool::new(false),
             permits: Arc::new(Semaphore::new(permits)),
             spare: Arc::new(Semaphore::new(1)),
@@ -84,6 +94,22 @@ impl LargeAnswers {
         }
         let size_exponent = remembered & SIZE_MASK;
         Some(1 << size_exponent)
+    }
+
+    /// Whether a query has lately had a huge answer, if it is of this method.
+    pub(super) fn suspects<'a>(&self, method: impl FnOnce() -> Option<&'a str>) -> bool {
+        if !self.has_any.load(Ordering::Relaxed) {
+            return false;
+        }
+        let mut suspects = self.suspects.lock();
+        suspects.retain(|_, since| since.elapsed() < SUSPICION_TIME);
+        !suspects.is_empty() && method().is_some_and(|method| suspects.contains_key(method))
+    }
+
+    /// Notes that a query of this method has had a huge answer.
+    pub(super) fn suspect(&self, method: &str) {
+        self.suspects.lock().insert(method.into(), Instant::now());
+        self.has_any.store(true, Ordering::Relaxed);
     }
 
     /// Waits for a permit to encode a large answer on another thread.
@@ -133,7 +159,7 @@ pub(super) fn encode_answer(write: &mut Unwritten, buffer: String) -> RpcResult<
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::{Instant, sleep};
+    use tokio::time::sleep;
 
     use super::*;
 
@@ -160,6 +186,15 @@ mod tests {
         for (mib, is_short, expected) in [(4, true, true), (8, true, false), (64, false, true)] {
             assert_eq!(may_take_spare(mib << 20, || is_short), expected, "{mib} MiB, {is_short}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_method_is_suspected_for_a_while_after_a_huge_answer() {
+        let large = LargeAnswers::default();
+        large.suspect("list");
+        assert!(large.suspects(|| Some("list")) && !large.suspects(|| Some("get")) && !large.suspects(|| None));
+        sleep(SUSPICION_TIME).await;
+        assert!(!large.suspects(|| Some("list")));
     }
 
     #[test]

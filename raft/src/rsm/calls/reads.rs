@@ -13,7 +13,7 @@ use traitwire::codegen::{Unwritten, Verbatim};
 use traitwire::{Code, RpcResult};
 
 use super::rows::{Query, QueryTurn};
-use crate::rsm::large::{LargeAnswers, SPARE_BYTES_WHILE_SHORT, encode_answer, may_take_spare};
+use crate::rsm::large::{HUGE_BYTES, LargeAnswers, SPARE_BYTES_WHILE_SHORT, encode_answer, may_take_spare};
 use crate::rsm::memory::is_short_of_memory;
 use crate::rsm::state::AppliedState;
 use crate::rsm::{ApplyContext, DynMachine, DynRsm, deadline, not_submitted, refused, stopping, undecodable};
@@ -109,8 +109,10 @@ impl DynRsm {
     ) -> Result<Result<RpcResult<String>, E>, ReplyErr> {
         // A size is expected only if the last answer was large. The permit comes before the read, so that only a few
         // large values are in memory at a time.
+        let method = || query.as_call(None).map(|call| call.method);
+        let expected_bytes = self.large.expected_bytes(query).or_else(|| self.large.suspects(method).then_some(0));
         let mut large = None;
-        if let Some(expected_bytes) = self.large.expected_bytes(query) {
+        if let Some(expected_bytes) = expected_bytes {
             let Some(permit) = self.large.permit(|| may_take_spare(expected_bytes, is_short_of_memory)).await else {
                 return Err(ReplyErr::Exhausted(format!(
                     "this node is short of memory, so it encodes answers of more than {SPARE_BYTES_WHILE_SHORT} bytes \
@@ -151,10 +153,15 @@ impl DynRsm {
         let bytes = match &answer {
             Ok(json) => json.len(),
             // The encoder has stopped at its limit, and the next attempt will take as long.
-            Err(error) if error.code() == Code::ResourceExhausted => SPARE_BYTES_WHILE_SHORT,
+            Err(error) if error.code() == Code::ResourceExhausted => HUGE_BYTES,
             Err(_) => 0,
         };
         self.large.note(query, bytes);
+        if bytes >= HUGE_BYTES
+            && let Some(method) = method()
+        {
+            self.large.suspect(method);
+        }
         Ok(Ok(answer))
     }
 
