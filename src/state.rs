@@ -46,6 +46,9 @@ const PAGE_BYTES: usize = 1 << 20;
 /// About how much memory a key takes besides its text and its value.
 const KEY_OVERHEAD_BYTES: usize = 96;
 
+/// The order of the keys has a copy of each. Up to this length, the room that the quota leaves covers it.
+const SHORT_KEY_BYTES: usize = 128;
+
 /// Longer keys are not prefetched. This bounds the work for calls that have not been checked yet.
 const PREFETCHED_KEY_BYTES_MAX: usize = 256;
 
@@ -78,6 +81,8 @@ pub struct KvState {
     sum: u64,
     /// How much longer the keys and values are as JSON, as a snapshot has them.
     escape_bytes: u64,
+    /// The sum of [`long_part`] over all keys.
+    long_key_bytes: u64,
     /// The revision of the last command.
     revision: u64,
     /// What this node reports to watchers. It is not a part of the replicated state.
@@ -270,6 +275,7 @@ impl KvState {
             let is_new_key = version == 1;
             if is_new_key {
                 self.names.insert(key.into());
+                self.long_key_bytes += long_part(key);
             }
             self.leases.attach(key, lease);
         }
@@ -291,7 +297,9 @@ impl KvState {
             *sum = sum.wrapping_sub(record_hash(key, value, version));
             *escape_bytes -= escapes(key) + escapes(value);
         });
-        self.names.remove(key);
+        if self.names.remove(key) {
+            self.long_key_bytes -= long_part(key);
+        }
         version
     }
 
@@ -505,6 +513,11 @@ impl Kv for KvState {
 /// The hash of a key for consistency checks. It leaves out the revision, which old snapshots lack.
 fn record_hash(key: &str, value: &str, version: Version) -> u64 {
     Digest::hash(Digest::hash(version, key.as_bytes()), value.as_bytes())
+}
+
+/// What a key counts a second time, for its copy.
+fn long_part(key: &str) -> u64 {
+    key.len().saturating_sub(SHORT_KEY_BYTES) as u64
 }
 
 /// The key in the arguments of a call, if it is short and comes first, as our clients write it. Escapes are not

@@ -103,7 +103,7 @@ impl Snapshot for KvState {
 
     fn snapshot_bytes_estimate(&self) -> Option<u64> {
         let key_overhead = (KEY_OVERHEAD_BYTES * self.store.len()) as u64;
-        Some(self.store.bytes() + self.escape_bytes + self.leases.bytes() + key_overhead)
+        Some(self.store.bytes() + self.escape_bytes + self.leases.bytes() + key_overhead + self.long_key_bytes)
     }
 
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {

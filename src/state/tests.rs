@@ -66,6 +66,23 @@ fn a_lease_has_a_limit_of_keys_from_version_2_on() {
 }
 
 #[test]
+fn a_long_key_counts_for_both_of_its_copies() {
+    for (length, expected) in [(128, 128), (129, 130), (60_000, 119_872)] {
+        let mut log = Log::default();
+        let key = "k".repeat(length);
+        let cx = log.cx();
+        log.state.put(&cx, &key, "", 0, None, None).unwrap();
+        let beside_store = log.state.snapshot_bytes_estimate().unwrap() - log.state.store().bytes();
+        assert_eq!(length as u64 + beside_store - super::KEY_OVERHEAD_BYTES as u64, expected);
+        let mut restored = KvState::default();
+        restored.restore(&mut log.state.snapshot()).unwrap();
+        assert_eq!(restored.snapshot_bytes_estimate(), log.state.snapshot_bytes_estimate());
+        log.txn(Txn { then: vec![Operation::Delete { key }], ..Txn::default() });
+        assert_eq!(log.state.snapshot_bytes_estimate(), Some(0));
+    }
+}
+
+#[test]
 fn the_estimate_of_a_snapshot_counts_escapes() {
     let mut log = Log::default();
     for (version, value) in (0..).zip(["\u{1}", "\"", "\n", "plain"].map(|text| text.repeat(10_000))) {

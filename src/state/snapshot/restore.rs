@@ -10,7 +10,7 @@ use compact_str::CompactString;
 use traitwire::Version;
 
 use super::{KeyLine, Line, Lines, OtherLine};
-use crate::state::{KEY_OVERHEAD_BYTES, KvState, escapes, record_hash};
+use crate::state::{KEY_OVERHEAD_BYTES, KvState, escapes, long_part, record_hash};
 use crate::store::{Found, Store};
 
 /// Keys reach the store in groups of about this size. A snapshot with a single group needs no second thread.
@@ -50,6 +50,7 @@ pub(super) fn restore(snapshot: &mut dyn Read, state: &mut KvState) -> io::Resul
     }
     // The set merges the sorted groups, which is faster than inserting names one by one.
     state.names = reader.names.into_iter().collect();
+    state.long_key_bytes = state.names.iter().map(|key| long_part(key)).sum();
     state.store = store;
     Ok(())
 }
