@@ -33,6 +33,8 @@ pub(super) struct Leases {
     by_owner: BTreeMap<Arc<str>, usize>,
     /// The length of all owners and keys as JSON.
     text_bytes: u64,
+    /// That of the owners alone.
+    owner_bytes: u64,
 }
 
 #[derive(Debug)]
@@ -95,7 +97,9 @@ impl Leases {
     /// Sets the owner of a lease that has none.
     pub(super) fn set_owner(&mut self, lease: u64, owner: &str) {
         if let Some(lease) = self.by_id.get_mut(&lease) {
-            self.text_bytes += json_bytes(owner);
+            let bytes = json_bytes(owner);
+            self.text_bytes += bytes;
+            self.owner_bytes += bytes;
             let owner = Arc::<str>::from(owner);
             lease.owner = Some(owner.clone());
             *self.by_owner.entry(owner).or_default() += 1;
@@ -127,7 +131,9 @@ impl Leases {
         for key in &lease.keys {
             self.by_key.remove(key);
         }
-        self.text_bytes -= lease.keys.iter().chain(&lease.owner).map(|text| json_bytes(text)).sum::<u64>();
+        let owner_bytes = lease.owner.as_deref().map_or(0, json_bytes);
+        self.owner_bytes -= owner_bytes;
+        self.text_bytes -= owner_bytes + lease.keys.iter().map(|key| json_bytes(key)).sum::<u64>();
         Some(lease.keys)
     }
 
@@ -181,7 +187,7 @@ impl Leases {
     }
 
     pub(super) fn list(&self, now_ms: u64) -> RpcResult<Vec<LeaseInfo>> {
-        let owner_bytes: u64 = self.by_owner.iter().map(|(owner, leases)| json_bytes(owner) * *leases as u64).sum();
+        let owner_bytes = self.owner_bytes;
         if owner_bytes > LISTED_OWNER_BYTES_MAX {
             return Err(RpcError::resource_exhausted(format!(
                 "the owners of all leases have {owner_bytes} bytes, and a list may have {LISTED_OWNER_BYTES_MAX}: use \
