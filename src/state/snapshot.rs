@@ -107,12 +107,12 @@ impl Snapshot for KvState {
     }
 
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
-        // The events are carried over, because watchers refer to them. After a failure, `self` is unchanged.
-        let mut state = Self { events: Arc::clone(&self.events), ..Self::default() };
-        restore::restore(snapshot, &mut state)?;
+        // The old keys go first, or a full node would hold its state twice. Nobody reads it until a restore has
+        // succeeded. The events are carried over, because watchers refer to them.
+        *self = Self { events: Arc::clone(&self.events), ..Self::default() };
+        restore::restore(snapshot, self)?;
         // The kept changes do not lead to this state. They are forgotten, and watchers that have missed some fail.
-        state.events.restart(state.revision);
-        *self = state;
+        self.events.restart(self.revision);
         Ok(())
     }
 

@@ -154,8 +154,8 @@ mod tests {
         assert!(state.names.iter().map(CompactString::as_str).eq(names.iter().map(String::as_str)));
         assert!(names.iter().all(|key| state.store.get(key) == Some((key, 1))));
 
+        // The keys before it are freed first, so a failure leaves none either.
         lines.extend(b"[\"cut off");
-        let mut state = KvState::default();
         assert!(state.restore(&mut &lines[..]).is_err());
         assert!(state.store.is_empty() && state.names.is_empty());
     }

@@ -15,7 +15,7 @@ const GROWTH_PART: u64 = 32;
 /// How a state is saved, which decides how many copies of it can be in memory at once.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::rsm) enum SavedBy {
-    /// The state streams its own snapshots. A node that installs one has the state twice, and the allocator needs more.
+    /// The state streams its own snapshots. One that is being written can keep a second copy of it.
     Itself,
     /// It is also encoded whole, for a snapshot and for two backups.
     Serde,
@@ -104,7 +104,7 @@ impl DefaultQuota {
     /// small that the overhead would leave little or nothing gets a fixed part of its memory.
     fn new(memory: u64, saved_by: SavedBy) -> Self {
         let copies = match saved_by {
-            // A node that installs a snapshot has the state twice, and the allocator needs more.
+            // A snapshot keeps what changes while it is written, and the allocator needs more.
             SavedBy::Itself => 3,
             // The state is also encoded whole, for a snapshot and for two backups.
             SavedBy::Serde => 6,
