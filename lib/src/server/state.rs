@@ -263,9 +263,11 @@ impl ServerState {
         self.shared.request_checks.iter().try_for_each(|check| check(headers))
     }
 
-    /// Adds the header of [`HttpServer::identify_with`](super::HttpServer::identify_with).
+    /// Adds the header of [`HttpServer::identify_with`](super::HttpServer::identify_with), except on the listener for
+    /// monitoring, which strangers reach.
     pub(super) fn identify(&self, headers: &mut HeaderMap) {
         if let Some((name, value)) = &self.shared.own_header
+            && !self.only_monitoring
             && let Some(value) = value()
         {
             headers.insert(name, value);

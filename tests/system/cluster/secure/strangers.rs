@@ -230,7 +230,13 @@ async fn the_listener_for_metrics_has_only_metrics_and_health_checks() {
     for form in [GET, POST] {
         assert_eq!(store.found(form, &url).await, expected);
     }
-    assert_brief("readyz", &ask(http_client().get(format!("{url}/readyz?verbose"))).await);
+    // A node has the id of its cluster only once it is ready.
+    let readiness = async || {
+        let answer = ask(http_client().get(format!("{url}/readyz?verbose"))).await;
+        assert_brief("readyz", &answer);
+        answer.status.is_success().then_some(())
+    };
+    until(PATIENCE, "a node that is ready", readiness).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
