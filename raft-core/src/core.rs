@@ -66,7 +66,7 @@ use follower::ReorderBuffer;
 use leader::Leadership;
 use node::Node;
 
-use crate::services::raft::{Entry, Index, NodeId, SnapshotMeta, Term};
+use crate::services::raft::{Entry, Index, NodeId, SnapshotMeta, StallArgs, Term};
 
 pub use bugs::Bug;
 pub use config::{LOG_CACHE_BYTES, RaftConfig};
@@ -174,6 +174,7 @@ impl Core {
             Input::Timeout => self.on_timeout(),
             Input::Request { from, token, request } => self.on_request(from, token, request),
             Input::Reply { from, reply } => self.on_reply(from, reply),
+            Input::Stalled { from, args } => self.on_stalled(from, args),
             Input::Failed { to, sent } => self.on_failed(to, sent),
             Input::RoundTrip { with, us } => self.node.on_round_trip(with, us),
             Input::SnapshotGone { to, sent } => self.on_snapshot_gone(to, sent),
@@ -276,6 +277,19 @@ impl Core {
             // The leadership of this term has ended, or the reply says nothing new.
             (State::Follower | State::PreCandidate(_) | State::Candidate(_), Reply::Append(_) | Reply::Snapshot(_))
             | (_, Reply::TimeoutNow(_)) => {}
+        }
+    }
+
+    /// Another node is alive but stalled, so its silence is no reason for an election. Only timers change: the notice
+    /// says nothing about the sender's log, and does not show that the sender has heard from this node.
+    fn on_stalled(&mut self, from: NodeId, args: StallArgs) {
+        if args.term != self.node.term {
+            return;
+        }
+        if let State::Leader(leadership) = &mut self.state {
+            leadership.excuse_stalled(&self.node, from);
+        } else if args.leads && self.accept_leader(from, args.term) {
+            self.on_leader_heard();
         }
     }
 

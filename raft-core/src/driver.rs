@@ -1,8 +1,8 @@
 //! Carries out the effects of the core. One task owns the core, and everything that happens to the node passes through
 //! that task's inbox.
 //!
-//! `disk` is the thread that writes, `peers` calls the other nodes, `changes` follows the membership, and
-//! `committed` feeds the state machine.
+//! `disk` is the thread that writes, `peers` calls the other nodes, `changes` follows the membership,
+//! `committed` feeds the state machine, and `watchdog` tells the other nodes while this task does not get to run.
 //!
 //! The task works in *rounds*. It waits until something happens, steps the core with all messages that have arrived,
 //! and then hands the writes of all those steps to the disk as one batch. Requests and replies leave after each step:
@@ -19,6 +19,7 @@ mod proposals;
 mod remote;
 mod state_log;
 mod status;
+mod watchdog;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -38,6 +39,7 @@ use self::proposals::Proposals;
 use self::remote::RemoteCalls;
 use self::state_log::{StateLog, log_received, log_space};
 use self::status::{committed_by, status_of};
+use self::watchdog::{Watchdog, Watched};
 use super::KnownMembership;
 use super::core::{
     ChangeResult, Committed, Core, DiskSpace, Effects, Event, Input, Persist, RaftRole, ReadResult, Reply, Token,
@@ -62,6 +64,8 @@ const MESSAGES_PER_ROUND: usize = 512;
 pub(super) struct Driver {
     core: Core,
     clock: Clock,
+    /// `None` for a node without threads: one in memory, or in a simulation.
+    watchdog: Option<Watchdog>,
     inbox: mpsc::Receiver<Inbound>,
     remote_calls: RemoteCalls,
     /// For the results of background work. It is weak, so that the node stops when the last [`Inbox`] is dropped.
@@ -122,6 +126,7 @@ impl Driver {
     pub(super) fn new(parts: Parts) -> std::io::Result<(Self, watch::Receiver<Status>, MembershipWatch)> {
         let Parts { core, storage, inbox, metrics, .. } = parts;
         let entries = EntryAccess::new(&*storage);
+        let has_threads = !storage.is_immediate();
         let disk = Disk::start(storage, metrics.clone())?;
         let state_log = StateLog::new(core.id());
         let disk_space = disk.report().space;
@@ -129,10 +134,20 @@ impl Driver {
         let (status, watcher) = watch::channel(status_of(&core, disk_space, 0));
         let (membership, membership_watch) = watch::channel(Arc::default());
         let backlog = VecDeque::from([Input::Disk(disk_space)]);
-        let clock = Clock::new(parts.origin, core.config().heartbeat);
+        let heartbeat = core.config().heartbeat;
+        let clock = Clock::new(parts.origin, heartbeat);
+        let watched = Watched {
+            id: core.id(),
+            heartbeat,
+            status: watcher.clone(),
+            membership: membership_watch.clone(),
+            transport: parts.transport.clone(),
+        };
+        let watchdog = has_threads.then(|| Watchdog::start(watched)).transpose()?;
         let mut driver = Self {
             core,
             clock,
+            watchdog,
             inbox: inbox.messages,
             remote_calls: RemoteCalls::new(inbox.remote_calls),
             own_inbox: inbox.own.clone(),
@@ -202,6 +217,9 @@ impl Driver {
             // The wait ends after one heartbeat interval at the latest, and sooner while remote calls gather.
             let deadline = self.clock.begin_wait(self.core.next_deadline());
             let wake_at = self.remote_calls.due_by(deadline);
+            if let Some(watchdog) = &self.watchdog {
+                watchdog.note_round();
+            }
             let mut inbox_is_closed = false;
             tokio::select! {
                 // In this order: the disk reports at most once a batch, and each round checks the deadline.
@@ -276,6 +294,7 @@ impl Driver {
                     }
                     self.step(Input::Reply { from, reply });
                 }
+                Inbound::Stalled { from, args } => self.step(Input::Stalled { from, args }),
                 Inbound::Failed { to, sent } => self.step(Input::Failed { to, sent }),
                 Inbound::SnapshotGone { to, sent } => self.step(Input::SnapshotGone { to, sent }),
                 Inbound::SnapshotUnreadable { to, sent, error } => self.on_unreadable_snapshot(to, sent, &error),

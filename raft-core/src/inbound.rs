@@ -27,8 +27,8 @@ use crate::outbound::protocol::Protocols;
 use crate::outbound::{SCHEMA, TERMS};
 use crate::services::raft::{
     AppendEntriesArgs, AppendEntriesReply, Entry, IdentifyReply, Index, InstallSnapshotArgs, InstallSnapshotReply,
-    NodeId, NodeReport, Payload, Raft, Sender, SnapshotBytes, SnapshotProgress, TimeoutNowArgs, TimeoutNowReply,
-    VoteArgs, VoteReply,
+    NodeId, NodeReport, Payload, Raft, Sender, SnapshotBytes, SnapshotProgress, StallArgs, TimeoutNowArgs,
+    TimeoutNowReply, VoteArgs, VoteReply,
 };
 use crate::shared::loading::Loading;
 use crate::shared::problems::{MachineProblem, Problems};
@@ -357,6 +357,11 @@ impl Raft for RaftService {
             Reply::TimeoutNow(reply) => Ok(reply),
             other => Err(unexpected(other)),
         }
+    }
+
+    async fn stalled(&self, sender: Sender, args: StallArgs) -> RpcResult<()> {
+        self.senders.admit(&sender).await?;
+        self.parts.inbox.offer(Inbound::Stalled { from: sender.from, args })
     }
 
     async fn report(&self, sender: Sender) -> RpcResult<NodeReport> {

@@ -6,7 +6,7 @@ pub mod protocol;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use traitwire::http::{HeaderName, HeaderValue};
@@ -21,7 +21,7 @@ use super::{KnownMembership, Profile};
 use crate::caller::Caller;
 use crate::platform;
 use crate::services::raft::{
-    ClusterId, Entry, Incarnation, Index, Member, NodeId, NodeReport, Raft as _, RaftStub, Sender, Term,
+    ClusterId, Entry, Incarnation, Index, Member, NodeId, NodeReport, Raft as _, RaftStub, Sender, StallArgs, Term,
 };
 
 /// The newest version of the protocol between nodes. Two nodes use the newest one that both speak.
@@ -42,6 +42,12 @@ pub trait PeerTransport: Send + Sync {
     /// # Errors
     /// If there is no answer. The peer may have received the request.
     async fn send(&self, to: NodeId, request: Request) -> RpcResult<Reply>;
+
+    /// Calls `raft.stalled` of a node. This runs on another runtime while that of the node is stalled, so it needs
+    /// connections of its own. With a transport that sends nothing, a long command can cause an election.
+    async fn announce_stall(&self, to: NodeId, args: StallArgs) {
+        let _ = (to, args);
+    }
 
     /// Follows a change of the membership. Later requests are for the incarnations in it. The caller waits, so this
     /// must be quick.
@@ -104,6 +110,8 @@ struct Peer {
     small: RaftStub,
     /// For large entries and pieces of snapshots.
     large: RaftStub,
+    /// For stall notices, from the first one on. `None` if it could not have connections of its own.
+    separate: OnceLock<Option<RaftStub>>,
     spoken: Spoken,
 }
 
@@ -189,20 +197,22 @@ pub fn only_to(http: Option<&HttpClientSource>, cluster: &str, to: NodeId) -> Op
     }))
 }
 
+/// As [`node_client`], with the headers of the `raft` methods.
+fn peer_client(profile: &Profile, http: Option<&HttpClientSource>, from: NodeId, url: &str) -> RpcClientBuilder {
+    // The header claims the limits that a server reserves for its peers.
+    let client = node_client(http, from, url).header(PEER.clone(), HeaderValue::from_static("1"));
+    match &profile.schema {
+        Some(schema) => client.header(SCHEMA.clone(), schema.clone()),
+        None => client,
+    }
+}
+
 impl Peer {
     /// Creates the two clients for the node `to`. Small messages share one WebSocket. Large ones are sent as separate
     /// requests, so that they do not delay heartbeats.
     fn connect(profile: &Profile, from: NodeId, to: NodeId, url: &str) -> Self {
         let http = only_to(profile.http.as_ref(), &profile.cluster, to);
-        let builder = || {
-            let client = node_client(http.as_ref(), from, url);
-            // The header claims the limits that a server reserves for its peers.
-            let client = client.header(PEER.clone(), HeaderValue::from_static("1"));
-            match &profile.schema {
-                Some(schema) => client.header(SCHEMA.clone(), schema.clone()),
-                None => client,
-            }
-        };
+        let builder = || peer_client(profile, http.as_ref(), from, url);
         let large = builder().coalesce(CoalesceLimits::disabled()).timeout(LARGE_TIMEOUT).build();
         // The limit leaves room for the JSON around the commands.
         let limits = CoalesceLimits::default().max_websocket_call_bytes(FAST_LINK_LARGE_BYTES * 3 / 2);
@@ -211,7 +221,21 @@ impl Peer {
     }
 
     fn new(url: Option<String>, small: RpcClient, large: RpcClient) -> Self {
-        Self { url, small: RaftStub::new(small), large: RaftStub::new(large), spoken: Spoken::new(Protocols::OWN) }
+        let spoken = Spoken::new(Protocols::OWN);
+        Self { url, small: RaftStub::new(small), large: RaftStub::new(large), separate: OnceLock::new(), spoken }
+    }
+
+    /// A client that shares no connection with the other two. `None` if the application has made its own clients.
+    fn separate_client(&self, profile: &Profile, from: NodeId, to: NodeId) -> Option<&RaftStub> {
+        let connect = || {
+            let http = match only_to(profile.http.as_ref(), &profile.cluster, to) {
+                Some(http) => Some(http.without_connections()?),
+                None => None,
+            };
+            let client = peer_client(profile, http.as_ref(), from, self.url.as_ref()?);
+            Some(RaftStub::new(client.coalesce(CoalesceLimits::disabled()).build()))
+        };
+        self.separate.get_or_init(connect).as_ref()
     }
 
     /// Calls the `raft` method for a request, through the client that suits its size.
@@ -245,6 +269,15 @@ impl PeerTransport for RpcTransport {
             return Err(RpcError::internal(format!("node {to} is in term {term}, which no cluster can reach")));
         }
         Ok(reply)
+    }
+
+    async fn announce_stall(&self, to: NodeId, args: StallArgs) {
+        if let Ok(peer) = self.peer(to)
+            && let Some(client) = peer.separate_client(&self.profile, self.from, to)
+            && let Err(error) = client.stalled(self.sender(to, &peer), args).await
+        {
+            tracing::debug!(to, "no answer to a stall notice: {error}");
+        }
     }
 
     async fn report(&self, of: NodeId) -> RpcResult<NodeReport> {

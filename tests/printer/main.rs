@@ -1,4 +1,4 @@
-//! A node whose worker blocks its thread for as long as a command says.
+//! A node whose worker, commands and queries block their thread for as long as a caller says.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -17,6 +17,12 @@ trait Printer {
 
     /// The errors of the tasks that have ended, or `done`.
     fn outcomes(&self) -> Vec<String>;
+
+    /// Blocks the thread of every node.
+    fn jam(&mut self, seconds: u8);
+
+    /// Blocks the thread of the leader.
+    fn inspect(&self, seconds: u8);
 
     #[rpc(task, attempts = 1, timeout = "1s", then = rendered)]
     async fn render(seconds: u8) -> RpcResult<()>;
@@ -45,6 +51,14 @@ impl Printer for Tray {
 
     fn outcomes(&self) -> Vec<String> {
         self.outcomes.clone()
+    }
+
+    fn jam(&mut self, seconds: u8) {
+        self.inspect(seconds);
+    }
+
+    fn inspect(&self, seconds: u8) {
+        std::thread::sleep(Duration::from_secs(seconds.into()));
     }
 
     fn rendered(&mut self, _seconds: u8, outcome: RpcResult<()>) {

@@ -77,6 +77,12 @@ impl HttpClientSource {
         Self { reopen: Some(Arc::new(reopen)), ..self }
     }
 
+    /// An equal source that shares no connection with this one. `None` if the HTTP client is the application's own.
+    #[doc(hidden)]
+    pub fn without_connections(&self) -> Option<Self> {
+        self.reopen.as_ref().map(|reopen| reopen())
+    }
+
     /// A source of HTTP clients for the peer at `url`, with the settings of `source`, or the default ones for `None`.
     /// It keeps the last good addresses of the peer's host. When the host loses an address, it makes a new HTTP client
     /// with `reopen`, because open connections may lead to the wrong server.

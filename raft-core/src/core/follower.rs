@@ -155,7 +155,7 @@ impl Core {
     }
 
     /// Whether a message comes from the leader of this node's term or a later one. If so, this node follows it.
-    fn accept_leader(&mut self, from: NodeId, term: Term) -> bool {
+    pub(super) fn accept_leader(&mut self, from: NodeId, term: Term) -> bool {
         if term < self.node.term {
             return false;
         }
@@ -174,7 +174,7 @@ impl Core {
     }
 
     /// The leader is alive, so this node waits for its next message.
-    fn on_leader_heard(&mut self) {
+    pub(super) fn on_leader_heard(&mut self) {
         self.leader_heard_at = Some(self.node.now);
         self.restart_election_timer();
     }

@@ -9,7 +9,8 @@ mod restored;
 
 use crate::services::raft::{
     AppendEntriesArgs, AppendEntriesReply, Command, Entry, Index, InstallSnapshotArgs, InstallSnapshotReply,
-    Membership, NodeId, Round, SnapshotBytes, SnapshotMeta, Term, TimeoutNowArgs, TimeoutNowReply, VoteArgs, VoteReply,
+    Membership, NodeId, Round, SnapshotBytes, SnapshotMeta, StallArgs, Term, TimeoutNowArgs, TimeoutNowReply, VoteArgs,
+    VoteReply,
 };
 
 pub use change::{ChangeRefusal, ChangeResult, MembershipChange};
@@ -123,6 +124,13 @@ pub enum Input {
         from: NodeId,
         /// The reply.
         reply: Reply,
+    },
+    /// A node is alive, but long work keeps it from sending and answering.
+    Stalled {
+        /// The sender.
+        from: NodeId,
+        /// Its term and role.
+        args: StallArgs,
     },
     /// A request will get no reply. It may have been received.
     Failed {

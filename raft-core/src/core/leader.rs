@@ -122,6 +122,13 @@ impl Leadership {
         Time(node.quorum_value(unreachable_at)) > node.now
     }
 
+    /// A stalled follower counts toward the quorum of a leader for as long as one that has just answered.
+    pub(super) fn excuse_stalled(&mut self, node: &Node, from: NodeId) {
+        if let Some(progress) = self.progress.get_mut(&from) {
+            progress.excuse_until(node.now.after_us(quorum_timeout_us(node)));
+        }
+    }
+
     /// Whether a node has answered this leader recently.
     pub(super) fn is_active(&self, node: &Node, id: NodeId) -> bool {
         self.progress.get(&id).is_some_and(|progress| progress.is_active(quorum_timeout_us(node), node.now))

@@ -98,7 +98,7 @@ pub(super) struct Progress {
     answered: Round,
     /// When the node last answered in this term.
     answered_at: Time,
-    /// Until then the node is excused for being silent, because much is in flight to it.
+    /// Until then the node is excused for being silent, because much is in flight to it, or it is stalled.
     busy_until: Time,
     /// When the next heartbeat is due.
     heartbeat_at: Time,
@@ -194,7 +194,7 @@ impl Progress {
         }
     }
 
-    /// So much is in flight that the node cannot be expected to answer before this time.
+    /// The node cannot be expected to answer before this time.
     pub(super) fn excuse_until(&mut self, time: Time) {
         self.busy_until = self.busy_until.max(time);
     }

@@ -7,7 +7,7 @@ use tokio::sync::{mpsc, oneshot};
 use traitwire::{RpcError, RpcResult};
 
 use crate::core::{ChangeResult, Core, EntrySpan, MembershipChange, ProposalResult, ReadResult, Reply, Request, Sent};
-use crate::services::raft::{Command, Entry, Index, Membership, NodeId, SnapshotMeta};
+use crate::services::raft::{Command, Entry, Index, Membership, NodeId, SnapshotMeta, StallArgs};
 use crate::shared::batched_oneshot::Answer;
 use crate::storage::StorageError;
 
@@ -33,6 +33,8 @@ pub(crate) enum Inbound {
     Request { from: NodeId, request: Request, answer: oneshot::Sender<Reply> },
     /// The reply of another node. `round_trip` is absent if the request carried entries or a piece of a snapshot.
     Reply { from: NodeId, reply: Reply, round_trip: Option<Duration> },
+    /// Another node does not get to run.
+    Stalled { from: NodeId, args: StallArgs },
     /// A request to another node has failed.
     Failed { to: NodeId, sent: Sent },
     /// The snapshot of which a piece should have been sent no longer exists.
@@ -106,14 +108,19 @@ impl Inbox {
     /// is full, the node stops, or `ANSWER_TIMEOUT` passes.
     pub(crate) async fn ask(&self, from: NodeId, request: Request) -> RpcResult<Reply> {
         let (answer, answered) = oneshot::channel();
-        // A full inbox refuses at once: the other node knows better when to try again.
-        let full_or_ended = |_| RpcError::unavailable("this node cannot accept messages now").not_executed();
-        self.messages.try_send(Inbound::Request { from, request, answer }).map_err(full_or_ended)?;
+        self.offer(Inbound::Request { from, request, answer })?;
         match tokio::time::timeout(ANSWER_TIMEOUT, answered).await {
             Ok(Ok(reply)) => Ok(reply),
             Ok(Err(_)) => Err(RpcError::unavailable("this node is stopping")),
             Err(_) => Err(RpcError::unavailable("this node's disk does not answer")),
         }
+    }
+
+    /// Passes the message of another node to the driver. A full inbox refuses at once: the other node knows better when
+    /// to try again.
+    pub(crate) fn offer(&self, message: Inbound) -> RpcResult<()> {
+        let full_or_ended = |_| RpcError::unavailable("this node cannot accept messages now").not_executed();
+        self.messages.try_send(message).map_err(full_or_ended)
     }
 
     /// Sends a message, and waits only if the inbox is full. Returns false if the node has stopped.

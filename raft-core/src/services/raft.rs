@@ -51,6 +51,10 @@ pub trait Raft: Send + Sync {
     #[rpc(idempotent)]
     async fn timeout_now(&self, sender: Sender, args: TimeoutNowArgs) -> RpcResult<TimeoutNowReply>;
 
+    /// Says that the sender is alive, although long work keeps it from sending and answering. It postpones elections.
+    #[rpc(idempotent)]
+    async fn stalled(&self, sender: Sender, args: StallArgs) -> RpcResult<()>;
+
     /// Asks a node for its identity, and changes nothing. A new node asks its peers before it bootstraps a cluster.
     #[rpc(read_only, timeout = "1s")]
     async fn identify(&self) -> RpcResult<IdentifyReply>;
@@ -229,6 +233,15 @@ pub struct TimeoutNowReply {
     pub term: Term,
     /// Whether it campaigns.
     pub campaigns: bool,
+}
+
+/// The term and role of a stalled node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StallArgs {
+    /// Its term.
+    pub term: Term,
+    /// Whether it leads in that term.
+    pub leads: bool,
 }
 
 /// An entry of the log.

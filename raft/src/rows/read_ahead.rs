@@ -47,8 +47,8 @@ const CACHE_PART: u64 = 16;
 pub(crate) const CALLS_MAX: usize = 256;
 pub(crate) const CALL_BYTES_MAX: usize = 1 << 20;
 
-/// How long a call waits for the pool before it reads its rows by itself. A leader whose disk hangs then stops sending
-/// heartbeats, and is replaced.
+/// How long a call waits for the pool before it reads its rows by itself. A leader whose disk hangs then stalls, and is
+/// replaced once its watchdog gives up.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Only this many lookups of one call are watched, or read ahead.

@@ -131,7 +131,8 @@ impl NodeConfig {
 
     /// Makes callers identify themselves with certificates, which name them as [`Caller`](crate::Caller) describes.
     /// `http` presents this node's certificate to the others. With `Tls::renewing_http_client`, the node stops sending
-    /// to a peer once its certificate is revoked. Serve the node with a listener that speaks TLS.
+    /// to a peer once its certificate is revoked, and its watchdog can open the connections that keep a long command
+    /// from causing an election. Serve the node with a listener that speaks TLS.
     #[must_use]
     pub fn certificate(mut self, http: impl Into<HttpClientSource>) -> Self {
         self.http = Some(http.into());

@@ -12,6 +12,7 @@ pub(crate) fn input(input: &Input) -> String {
             format!("n{from} asks #{token}: {}", self::request(request))
         }
         Input::Reply { from, reply } => format!("n{from} answers: {}", self::reply(reply)),
+        Input::Stalled { from, args } => format!("n{from} is stalled in term {}", args.term),
         Input::RoundTrip { with, us } => format!("a round trip to n{with} took {us} us"),
         Input::SnapshotGone { to, sent } => format!("there is a newer snapshot than {sent:?} for n{to}"),
         Input::Loaded { to, span, entries } => format!("loaded {} of {span:?} for n{to}", entries.len()),

@@ -18,6 +18,7 @@ pub(crate) mod secure;
 mod shop;
 mod slow_connections;
 mod slow_disk;
+mod stalls;
 mod synced;
 mod tables;
 mod threads;

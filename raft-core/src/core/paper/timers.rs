@@ -1,7 +1,7 @@
 //! When a node campaigns, when it lets others do so, and when it gives up: what keeps a cluster alive.
 
 use super::*;
-use crate::services::raft::{InstallSnapshotArgs, LinkDelay, SnapshotBytes, SnapshotMeta};
+use crate::services::raft::{InstallSnapshotArgs, LinkDelay, SnapshotBytes, SnapshotMeta, StallArgs};
 
 /// 5.2 and 9.3: each election timeout is random, and differs from node to node.
 #[test]
@@ -75,6 +75,42 @@ pub(super) fn only_a_known_leader_may_be_busy() {
     node.answer(2, Reply::PreVote(VoteReply { term: 7, granted: false }));
     assert!(!waits_long(&node));
     assert!(node.votes(2, candidate(7, (2, 1))));
+}
+
+/// Beyond the paper: a stall notice of this term's leader counts as a heartbeat, and no other one does.
+#[test]
+fn a_stalled_leader_is_not_replaced() {
+    for (term, leads, keeps_leader) in [(4, true, true), (4, false, false), (3, true, false), (5, true, false)] {
+        let mut node = Node::new(3, 4, &[1, 1]);
+        node.ask(2, Request::Append(append(4, (2, 1), &[], 0)));
+        // The notice is so late that this node has begun to ask for pre-votes.
+        node.time_out();
+        node.step(Input::Stalled { from: 2, args: StallArgs { term, leads } });
+        node.answer(3, Reply::PreVote(VoteReply { term: 5, granted: true }));
+        let expected = if keeps_leader { (4, Some(2)) } else { (5, None) };
+        assert_eq!((node.core.term(), node.core.leader()), expected, "term {term}, leads {leads}");
+        assert_eq!(node.votes(3, candidate(6, (2, 1))), !keeps_leader, "term {term}, leads {leads}");
+    }
+}
+
+/// Beyond the paper: a stalled follower keeps its leader from stepping down, but confirms no entry and no read.
+#[test]
+fn a_leader_waits_for_its_stalled_followers() {
+    let mut node = Node::new(3, 4, &[1, 1]);
+    node.lead();
+    node.step(Input::Read(9));
+    let mut leads_after_a_second = |from, term| {
+        let end = node.now.after_us(1_000 * MS);
+        while node.now < end && node.core.role() == RaftRole::Leader {
+            let effects = node.step(Input::Stalled { from, args: StallArgs { term, leads: false } });
+            assert_eq!(effects, Effects::default());
+            node.time_out();
+        }
+        assert_eq!(node.core.commit_index(), 0);
+        node.core.role() == RaftRole::Leader
+    };
+    assert!(leads_after_a_second(2, 5));
+    assert!(!leads_after_a_second(2, 4), "the notices are of an old term");
 }
 
 /// 5.2, figure 2, rules for followers: only a message from this term's leader and a granted vote restart the timer.
