@@ -137,6 +137,19 @@ async fn arguments_are_refused_near_the_memory_that_they_take() {
 }
 
 #[tokio::test]
+async fn buffered_values_are_refused_once_their_depths_add_up_too_far() {
+    let (_, client) = start(Limits::default()).await;
+    let deep = (0..100).fold(json!(0), |inner, _| json!([inner]));
+    // Each event is freed before the next, so none of this meets the limit of memory. One has 4,371 deep levels.
+    let event = json!({ "kind": "Small", "number": 1, "more": deep });
+    let take = async |count| soon(client.try_call::<_, ()>("take", &json!({ "events": vec![&event; count] }))).await;
+    assert_eq!(take(450).await, Ok(()));
+    let error = take(470).await.unwrap_err();
+    assert_eq!((error.code(), error.executed()), (Code::InvalidArgument, Executed::No));
+    assert!(error.message().contains("may add up to 2000000"), "{error}");
+}
+
+#[tokio::test]
 async fn a_stream_is_charged_for_its_arguments_and_for_an_item_that_it_makes_ahead() {
     // Large streams may keep 750,000 bytes, and each keeps its arguments twice.
     let (_, client) = start(Limits::default().total_stream_bytes(1_000_000)).await;

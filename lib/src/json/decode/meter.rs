@@ -34,6 +34,11 @@ const BUFFERED_VALUE_BYTES: usize = 32;
 /// it. The first levels are usually plain structs and lists.
 const LEVELS_WITHOUT_COPIES: usize = 2;
 
+/// Those copies are soon freed, but they take time: about a quarter of a second for each million. So the levels by which
+/// the buffered values of a message lie deeper than this add up to at most [`DEEP_LEVELS_MAX`].
+const SHALLOW_LEVELS: usize = 8;
+const DEEP_LEVELS_MAX: usize = 2_000_000;
+
 /// How the memory of decoded arguments is charged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Charge {
@@ -71,11 +76,14 @@ pub(crate) struct Meter {
     account: RefCell<Option<Box<Account>>>,
 }
 
+#[derive(Default)]
 struct Account {
     /// `None` unless a server has admitted the current call.
     memory: Option<Arc<Memory>>,
     reservation: Option<Reservation>,
     widths: Option<Widths>,
+    /// See [`DEEP_LEVELS_MAX`].
+    deep_levels: usize,
     refusal: Option<RpcError>,
 }
 
@@ -176,6 +184,10 @@ impl Meter {
             Some(*account.widths.get_or_insert_with(|| rules(method).widths))
         });
         let Some(widths) = widths else { return true };
+        let deep_levels = self.buffer_depth.get().saturating_sub(SHALLOW_LEVELS);
+        if deep_levels > 0 && !self.with_account(|account| account.try_add_levels(method, deep_levels)) {
+            return false;
+        }
         let (width, text_bytes) = match value {
             Buffered::Scalar { text_bytes } => (widths.scalar, text_bytes),
             Buffered::ListOrObject => (widths.any, 0),
@@ -205,12 +217,21 @@ impl Meter {
     }
 
     fn with_account<T>(&self, work: impl FnOnce(&mut Account) -> T) -> T {
-        let open = || Account { memory: CallContext::current_memory(), reservation: None, widths: None, refusal: None };
+        let open = || Account { memory: CallContext::current_memory(), ..Account::default() };
         work(self.account.borrow_mut().get_or_insert_with(|| Box::new(open())))
     }
 }
 
 impl Account {
+    /// Counts the depth of a buffered value. If the message has too many deep ones, it notes the refusal.
+    fn try_add_levels(&mut self, method: &MethodDescriptor, levels: usize) -> bool {
+        self.deep_levels += levels;
+        if self.deep_levels > DEEP_LEVELS_MAX {
+            self.refusal = Some(too_deep(method));
+        }
+        self.refusal.is_none()
+    }
+
     /// Reserves at least `missing` more bytes, and returns how many.
     fn reserve(&mut self, method: &MethodDescriptor, charge: Charge, missing: usize) -> RpcResult<usize> {
         let Some(memory) = &self.memory else { return Ok(usize::MAX) };
@@ -240,6 +261,14 @@ fn too_large(method: &MethodDescriptor, memory: &Memory) -> RpcError {
         "the arguments of `{}` would take more than {} bytes of memory once decoded, the limit of this server: send \
          shorter lists, and no unknown fields",
         method.name, memory.decoded_bytes_max
+    ))
+}
+
+fn too_deep(method: &MethodDescriptor) -> RpcError {
+    RpcError::invalid_argument(format!(
+        "the arguments of `{}` have too many deeply nested values to be decoded: their levels beyond the first \
+         {SHALLOW_LEVELS} may add up to {DEEP_LEVELS_MAX}. Send fewer or flatter values",
+        method.name
     ))
 }
 
