@@ -31,9 +31,9 @@ pub(super) struct Leases {
     by_key: BTreeMap<Arc<str>, u64>,
     /// How many leases each owner has.
     by_owner: BTreeMap<Arc<str>, usize>,
-    /// The length of all owners and keys as JSON.
-    text_bytes: u64,
-    /// That of the owners alone.
+    /// The length of all keys as JSON.
+    key_bytes: u64,
+    /// That of all owners.
     owner_bytes: u64,
 }
 
@@ -52,7 +52,7 @@ impl Leases {
 
     /// What the leases count toward the quota.
     pub(super) fn bytes(&self) -> u64 {
-        self.text_bytes + (LEASE_BYTES * self.by_id.len() + KEY_BYTES * self.by_key.len()) as u64
+        self.key_bytes + self.owner_bytes + (LEASE_BYTES * self.by_id.len() + KEY_BYTES * self.by_key.len()) as u64
     }
 
     pub(super) fn has(&self, lease: u64) -> bool {
@@ -97,9 +97,7 @@ impl Leases {
     /// Sets the owner of a lease that has none.
     pub(super) fn set_owner(&mut self, lease: u64, owner: &str) {
         if let Some(lease) = self.by_id.get_mut(&lease) {
-            let bytes = json_bytes(owner);
-            self.text_bytes += bytes;
-            self.owner_bytes += bytes;
+            self.owner_bytes += json_bytes(owner);
             let owner = Arc::<str>::from(owner);
             lease.owner = Some(owner.clone());
             *self.by_owner.entry(owner).or_default() += 1;
@@ -131,9 +129,8 @@ impl Leases {
         for key in &lease.keys {
             self.by_key.remove(key);
         }
-        let owner_bytes = lease.owner.as_deref().map_or(0, json_bytes);
-        self.owner_bytes -= owner_bytes;
-        self.text_bytes -= owner_bytes + lease.keys.iter().map(|key| json_bytes(key)).sum::<u64>();
+        self.owner_bytes -= lease.owner.as_deref().map_or(0, json_bytes);
+        self.key_bytes -= lease.keys.iter().map(|key| json_bytes(key)).sum::<u64>();
         Some(lease.keys)
     }
 
@@ -174,12 +171,12 @@ impl Leases {
             && let Some(before) = self.by_id.get_mut(&id)
         {
             before.keys.remove(key);
-            self.text_bytes -= json_bytes(key);
+            self.key_bytes -= json_bytes(key);
         }
         if let Some(id) = lease
             && let Some(lease) = self.by_id.get_mut(&id)
         {
-            self.text_bytes += json_bytes(key);
+            self.key_bytes += json_bytes(key);
             let key = Arc::<str>::from(key);
             lease.keys.insert(key.clone());
             self.by_key.insert(key, id);

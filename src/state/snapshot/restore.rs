@@ -50,7 +50,6 @@ pub(super) fn restore(snapshot: &mut dyn Read, state: &mut KvState) -> io::Resul
     }
     // The set merges the sorted groups, which is faster than inserting names one by one.
     state.names = reader.names.into_iter().collect();
-    state.long_key_bytes = state.names.iter().map(|key| long_part(key)).sum();
     state.store = store;
     Ok(())
 }
@@ -76,9 +75,10 @@ impl Reader<'_> {
                 // Version 0 marks a missing key, which must stay out of `names`.
                 Line::Key(KeyLine(_, _, 0, _)) => {}
                 Line::Key(KeyLine(key, value, version, revision)) => {
-                    // These totals are not in the snapshot: the hash for consistency checks, and what JSON adds.
+                    // These totals are not in the snapshot.
                     state.sum = state.sum.wrapping_add(record_hash(&key, &value, version));
                     state.escape_bytes += escapes(&key) + escapes(&value);
+                    state.long_key_bytes += long_part(&key);
                     names.push(CompactString::new(&key));
                     let key = group.keep(&key);
                     let value = group.keep(&value);
