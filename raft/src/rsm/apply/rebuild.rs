@@ -326,6 +326,7 @@ impl Applier {
     async fn restore(&mut self) -> Result<Option<Index>, FatalError> {
         // A restore compares the base with its snapshot, so no flush may be changing it.
         self.snapshotter.wait_for_flush().await?;
+        self.snapshotter.drop_unconfirmed();
         let meta = self.raft.newest_snapshot();
         let (index, term) = meta.as_ref().map_or((0, 0), |meta| (meta.last_index, meta.last_term));
         let failed = |error: io::Error| FatalError::Snapshot { index, error: error.into() };

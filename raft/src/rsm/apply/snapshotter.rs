@@ -151,7 +151,6 @@ impl Snapshotter {
     pub(super) fn note_restored(&mut self, state: &AppliedState) {
         let index = state.restored.index;
         self.newest.extras = state.restored.extras.clone();
-        self.unconfirmed = None;
         // A rebuild restores a snapshot that is counted already. Only one from the leader is newer.
         if index > self.newest.index {
             self.newest.index = index;
@@ -206,6 +205,12 @@ impl Snapshotter {
     /// When the pause after a failed snapshot ends. `None` if there is none, or it is over.
     pub(super) fn pause_end(&self) -> Option<Instant> {
         self.retry.as_ref().map(|retry| retry.at).filter(|at| *at > Instant::now())
+    }
+
+    /// Lets go of a frozen state that waits for its check. It would keep the old state in memory beside the one that is
+    /// about to be restored.
+    pub(super) fn drop_unconfirmed(&mut self) {
+        self.unconfirmed = None;
     }
 
     /// Waits until no checkpoint is changing the base of the tables.
