@@ -179,14 +179,21 @@ fn leases_are_not_listed_while_their_owners_are_too_long_together() {
     let mut log = Log::default();
     let cx = log.cx();
     // Each of these owners takes 6,000 bytes as JSON.
+    let mut leases = Vec::new();
     for number in 0..2_800 {
         let cx = log.cx();
-        log.state.grant_lease(&cx, 10_000, Some(format!("{}{}", "\u{1}".repeat(1_000), number % 3))).unwrap();
+        let owner = format!("{}{}", "\u{1}".repeat(1_000), number % 3);
+        leases.push(log.state.grant_lease(&cx, 10_000, Some(owner)).unwrap().lease);
         if number == 2_700 {
             assert_eq!(log.state.list_leases(&cx).unwrap().len(), 2_701);
         }
     }
     assert!(log.state.list_leases(&cx).unwrap_err().message().contains("16777216"));
+    for lease in leases.drain(2_700..) {
+        let cx = log.cx();
+        assert!(log.state.revoke_lease(&cx, lease, None));
+    }
+    assert_eq!(log.state.list_leases(&cx).unwrap().len(), 2_700);
 }
 
 #[test]
