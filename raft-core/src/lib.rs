@@ -72,7 +72,7 @@
 //! - `outbound/` sends messages to the other nodes, and `inbound/` receives theirs. The messages are declared in
 //!   [`services::raft`].
 //! - `driver/` carries out what the core asks for: one task owns the core, one thread the disk, and each peer has its
-//!   own calls.
+//!   own calls. A watchdog thread tells the peers while the task does not get to run.
 //! - `handle/` is what an application holds, [`RaftHandle`].
 //! - `shared/` has what several parts know, such as the problems of a node, and `caller` who has sent a message.
 //!
