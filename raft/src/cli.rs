@@ -141,6 +141,9 @@ fn run(service: Box<dyn Service>, read_own: Option<ReadOwnCommand>) -> ExitCode 
         Ok(parsed) => parsed,
         Err(code) => return code,
     };
+    if matches!(chosen.built_in(), Some(Command::Serve(_))) {
+        serve::allocator::tune();
+    }
     start_logging(&chosen);
     // One thread for consensus and commands. `serve` starts those for connections.
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {

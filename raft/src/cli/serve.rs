@@ -164,7 +164,6 @@ impl Serve {
         // Only `serve` raises the limit: child processes inherit it, and those of `lock` may use `select`, which breaks
         // with a higher one.
         raise_descriptor_limit();
-        allocator::tune();
         // Binding before the data is opened reveals a taken address first. Listening comes later, so that clients
         // connect only to a node whose data is usable.
         let socket = bind(&self.listen, &addresses)?;

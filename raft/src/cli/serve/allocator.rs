@@ -22,7 +22,10 @@ fn little_memory() -> Option<u64> {
 }
 
 /// Tunes glibc's allocator for the memory of this process. It has no effect on a binary with another allocator.
-pub(super) fn tune() {
+///
+/// This must come before the first thread starts. glibc keeps a heap that it has made for one, and later threads take
+/// turns among all heaps.
+pub(in crate::cli) fn tune() {
     let is_tuned = VARIABLES.iter().any(|name| std::env::var_os(name).is_some());
     if let Some(memory) = little_memory()
         && !is_tuned

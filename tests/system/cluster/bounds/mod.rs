@@ -6,6 +6,8 @@ mod callers;
 mod careless;
 mod disks;
 mod full_disks;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod heaps;
 mod late_readers;
 mod model;
 mod services;
