@@ -22,9 +22,14 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// While the process is short of memory, idle and stalled connections make room from this part of their limit on.
 const SHORTAGE_PART: usize = 2;
 
+/// The connections that a full server still accepts for its peers. They take at most this part of its descriptors.
+const PEER_RESERVE: usize = 32;
+const PEER_RESERVE_PART: usize = 16;
+
 /// Accepts connections, and serves each in a task of its own. Never returns.
 ///
-/// A full server closes idle or stalled connections to make room. If there are none, it drops the new one.
+/// A full server closes idle or stalled connections to make room. If there are none, the new one gets a place in the
+/// reserve for peers, or is dropped.
 pub(super) async fn accept_connections<L: Listener>(listener: &L, state: &ServerState, pool: &Pool) {
     let limits = state.limits();
     // File descriptors that connections must leave to the application and to the worker threads.
@@ -34,18 +39,24 @@ pub(super) async fn accept_connections<L: Listener>(listener: &L, state: &Server
     let pending = listener.max_pending();
     // What the limit of the process on open files leaves for established connections.
     let available = descriptors::for_connections(reserved).saturating_sub(pending).max(1);
+    let peer_reserve = if state.reserves_for_peers() { PEER_RESERVE.min(available / PEER_RESERVE_PART) } else { 0 };
+    let available = available - peer_reserve;
     // The files of tables come and go, so this is asked for each new connection.
     let max_connections = || limits.connections.min(descriptors::without_held(available));
     // The kernel's table of descriptors grows now, because growing it under load would stall the server.
-    descriptors::preallocate(max_connections().saturating_add(pending).saturating_add(reserved));
+    descriptors::preallocate(
+        [pending, peer_reserve, reserved].into_iter().fold(max_connections(), usize::saturating_add),
+    );
+    let connections = state.connections();
+    let add = || connections.add(max_connections()).or_else(|| connections.add_on_probation(peer_reserve));
     loop {
         let accepted = accept(listener, state).await;
         // No budget counts what each connection takes anyway. Nobody is refused for that, or peers could be locked out.
-        if state.connections().len() > limits.connections / SHORTAGE_PART && state.is_short_of_memory() {
-            state.connections().make_room();
+        if connections.len() > limits.connections / SHORTAGE_PART && state.is_short_of_memory() {
+            connections.make_room();
         }
         match accepted {
-            Ok((socket, info)) => match state.connections().add(max_connections()) {
+            Ok((socket, info)) => match add() {
                 Some(open) => {
                     // `register_here` is how the socket follows its task to another runtime.
                     let socket =
@@ -65,7 +76,7 @@ pub(super) async fn accept_connections<L: Listener>(listener: &L, state: &Server
             // better.
             Err(error) => {
                 log_refused(&error.to_string());
-                let has_made_room = is_out_of_descriptors(&error) && state.connections().make_room();
+                let has_made_room = is_out_of_descriptors(&error) && connections.make_room();
                 if !has_made_room {
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }

@@ -333,10 +333,10 @@ impl HttpServer {
     /// Reserves the methods whose names begin with `prefix`, such as `raft.`, for other servers of the same cluster.
     ///
     /// Their calls and their request bodies have separate limits ([`Limits::concurrent_peer_calls`],
-    /// [`Limits::total_peer_body_bytes`]), and their connections are the last to be closed to make room. So clients
-    /// cannot crowd out peers, however many there are. A batch belongs to a peer if it has the header
-    /// [`PEER`](crate::PEER), and may then call reserved methods only. Anybody can send that header: see
-    /// [`HttpServer::recognize_peers`]. A server that reserves no methods ignores it.
+    /// [`Limits::total_peer_body_bytes`]), and their connections are the last to be closed to make room. A full server
+    /// still accepts a few for them. So clients cannot crowd out peers, however many there are. A batch belongs to a
+    /// peer if it has the header [`PEER`](crate::PEER), and may then call reserved methods only. Anybody can send that
+    /// header: see [`HttpServer::recognize_peers`]. A server that reserves no methods ignores it.
     #[must_use]
     pub fn reserve_for_peers(mut self, prefix: impl Into<String>) -> Self {
         self.parts.peer_prefixes.push(prefix.into());

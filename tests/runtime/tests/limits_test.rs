@@ -631,6 +631,30 @@ async fn peers_have_room_of_their_own() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn peers_and_health_checks_connect_while_clients_use_all_connections() {
+    let server = start(Limits::default().connections(2)).await;
+    let body = "{\"letters\":1}";
+    let mut waiting = [send(&server.address, "late", body).await, send(&server.address, "late", body).await];
+    server.all_began(2).await;
+
+    let mut client = send(&server.address, "blob", body).await;
+    let (status, refused) = receive(&mut client).await;
+    assert_eq!((status, &refused["details"][0]["executed"]), (429, &json!("no")), "{refused}");
+    assert!(refused["message"].as_str().unwrap().contains("2 connections"), "{refused}");
+    soon(client.read_u8()).await.expect_err("the connection stays open");
+
+    assert!(soon(reqwest::get(format!("http://{}/livez", server.address))).await.unwrap().status().is_success());
+    assert_eq!(post(&server.address, "peer.tell", "{\"letters\":\"abc\"}").await, (200, json!(3)));
+    let replies = post_as_peer(&server.address, &json!([call("peer.tell", json!({ "letters": "a" }), 1)])).await;
+    assert_eq!(replies[0]["result"], 1, "{replies}");
+
+    server.held.go.notify_waiters();
+    for client in &mut waiting {
+        assert_eq!(receive(client).await, (200, json!("x")));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_recognized_peers_have_room_of_their_own() {
     for is_peer in [false, true] {
         let limits = Limits::default().concurrent_calls(3);

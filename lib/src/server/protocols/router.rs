@@ -8,7 +8,7 @@ use std::sync::Arc;
 use axum::body::{Body, HttpBody as _};
 use bytes::Bytes;
 use http::request::Parts;
-use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use tokio::time::Instant;
 use traitwire_schema::MethodDescriptor;
 
@@ -32,6 +32,7 @@ use crate::log::Excerpt;
 use crate::server::admission::access;
 use crate::server::admission::content;
 use crate::server::admission::source::RequestSource;
+use crate::server::pages::health::HealthChecks;
 use crate::server::response::{Rejection, add_headers, add_headers_and_trailers, error_json, json};
 use crate::server::state::ServerState;
 use crate::stream::StreamSlot;
@@ -61,6 +62,8 @@ pub(in crate::server) async fn respond(
             // A preflight request has no credentials to check.
             let mut response = if let Some(response) = access::preflight(&head) {
                 response
+            } else if let Some(refusal) = refuse_on_probation(state, source, &head) {
+                source.leave_unread(&body, refusal)
             } else if let Err(error) = state.check_request(&head.headers) {
                 // `leave_unread` returns the response, and has the connection closed if the body is still arriving.
                 source.leave_unread(&body, refuse(state, &head, error.into()))
@@ -97,6 +100,25 @@ pub(in crate::server) fn refuse(state: &ServerState, head: &Parts, rejection: Re
         None if mcp::is_requested(state, head) => mcp::refuse(rejection),
         None => rejection.into_response(),
     }
+}
+
+/// The response to a client that has got one of the connections which a full server keeps for its peers. A health check
+/// passes, since a server that fails it would be restarted.
+#[inline]
+fn refuse_on_probation(state: &ServerState, source: RequestSource<'_>, head: &Parts) -> Option<Response<Body>> {
+    let connection = source.connection.filter(|connection| connection.is_on_probation())?;
+    let path = head.uri.path().trim_start_matches('/');
+    if is_batch_of_peer(state, head) || state.is_for_peers(path) || HealthChecks::PATHS.contains(&path) {
+        return None;
+    }
+    // The client's next connection may be an ordinary one.
+    let mut response = refuse(state, head, state.connections().refusal().into());
+    if head.version == Version::HTTP_2 {
+        connection.request_close();
+    } else {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    Some(response)
 }
 
 /// Whether a response is worth compressing: its size is known, and at least `compressed_reply_bytes`.

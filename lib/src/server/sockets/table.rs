@@ -6,6 +6,7 @@
 mod eviction;
 #[cfg(feature = "grpc")]
 mod multiplexed;
+mod reserve;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -16,6 +17,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::Notify;
 
 use self::eviction::evict;
+use self::reserve::on_probation;
 use crate::sync::Mutex;
 
 /// How long a caller may hold up its connection, by a slow body or an unread reply, before the connection may be closed
@@ -76,6 +78,8 @@ pub(in crate::server) struct Connection {
     pub(in crate::server) has_long_head: AtomicBool,
     /// Whether a request of a peer has arrived.
     is_peer: AtomicBool,
+    /// Whether it was accepted although all others were in use; see `reserve`.
+    is_beyond_limit: AtomicBool,
     /// Whether a request was answered before its body was read.
     has_unread_body: AtomicBool,
     /// Whether the request under way is a WebSocket on which nothing is happening.
@@ -129,16 +133,20 @@ impl Connections {
     pub(in crate::server) fn add(self: &Arc<Self>, limit: usize) -> Option<OpenConnection> {
         self.limit.store(limit, Ordering::Relaxed);
         let mut open = self.open();
-        if open.len() >= limit {
+        if open.len() >= limit && open.len() - on_probation(&open).count() >= limit {
             let has_made_room = evict(&mut open, limit / EVICTED_PART);
             if !has_made_room {
                 return None;
             }
         }
+        Some(self.insert(&mut open))
+    }
+
+    fn insert(self: &Arc<Self>, open: &mut HashMap<u64, Arc<Connection>>) -> OpenConnection {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let connection = Arc::new(Connection::new(self.since));
         open.insert(id, Arc::clone(&connection));
-        Some(OpenConnection { id, connection, all: Arc::clone(self) })
+        OpenConnection { id, connection, all: Arc::clone(self) }
     }
 
     /// The number of open connections.
@@ -226,6 +234,7 @@ impl Connection {
             has_succeeded: Arc::default(),
             has_long_head: AtomicBool::new(false),
             is_peer: AtomicBool::new(false),
+            is_beyond_limit: AtomicBool::new(false),
             has_unread_body: AtomicBool::new(false),
             is_quiet: AtomicBool::new(false),
             is_released: AtomicBool::new(false),

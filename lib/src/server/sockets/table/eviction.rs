@@ -56,9 +56,9 @@ enum Evictable {
 
 impl Connection {
     /// The place of this connection in the order of closing. `None` if it must not be closed: it belongs to a protected
-    /// peer, or it is in use and its caller has not held it up for long.
+    /// peer or may turn out to, or it is in use and its caller has not held it up for long.
     fn eviction_rank(&self, protects_peers: bool) -> Option<Rank> {
-        if protects_peers && self.is_peer() {
+        if (protects_peers && self.is_peer()) || self.is_on_probation() {
             return None;
         }
         let has_succeeded = self.has_succeeded.load(Ordering::Relaxed);
