@@ -146,7 +146,7 @@ async fn buffered_values_are_refused_once_their_depths_add_up_too_far() {
     assert_eq!(take(450).await, Ok(()));
     let error = take(470).await.unwrap_err();
     assert_eq!((error.code(), error.executed()), (Code::InvalidArgument, Executed::No));
-    assert!(error.message().contains("may add up to 2000000"), "{error}");
+    assert!(error.message().contains("more than 2000000 levels"), "{error}");
 }
 
 #[tokio::test]

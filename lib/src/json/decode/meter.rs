@@ -34,8 +34,8 @@ const BUFFERED_VALUE_BYTES: usize = 32;
 /// it. The first levels are usually plain structs and lists.
 const LEVELS_WITHOUT_COPIES: usize = 2;
 
-/// Those copies are soon freed, but they take time: about a quarter of a second for each million. So the levels by which
-/// the buffered values of a message lie deeper than this add up to at most [`DEEP_LEVELS_MAX`].
+/// Those copies are soon freed, but they take time: about a quarter of a second for each million. So the levels by
+/// which the buffered values of a message lie deeper than this add up to at most [`DEEP_LEVELS_MAX`].
 const SHALLOW_LEVELS: usize = 8;
 const DEEP_LEVELS_MAX: usize = 2_000_000;
 
@@ -266,8 +266,8 @@ fn too_large(method: &MethodDescriptor, memory: &Memory) -> RpcError {
 
 fn too_deep(method: &MethodDescriptor) -> RpcError {
     RpcError::invalid_argument(format!(
-        "the arguments of `{}` have too many deeply nested values to be decoded: their levels beyond the first \
-         {SHALLOW_LEVELS} may add up to {DEEP_LEVELS_MAX}. Send fewer or flatter values",
+        "the values in the arguments of `{}` would add up to more than {DEEP_LEVELS_MAX} levels of nesting once \
+         decoded, the limit of this server: send fewer or flatter values",
         method.name
     ))
 }
