@@ -7,6 +7,7 @@ use std::ffi::OsString;
 use std::fs::{DirBuilder, File};
 use std::future::poll_fn;
 use std::io::{Read, Seek, SeekFrom};
+use std::net::Ipv4Addr;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
@@ -17,7 +18,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
-use tokio::net::TcpListener;
+use tokio::net::TcpSocket;
 use tokio::process::{ChildStdin, ChildStdout, Command};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -260,14 +261,18 @@ impl Nodes {
 
     /// Starts `count` nodes on free ports, without certificates.
     pub async fn start_anywhere(count: usize, data: &Path) -> Result<Self, Failure> {
-        // Holding each port until all are chosen keeps them distinct.
         let mut held = Vec::new();
-        for _ in 0..count {
-            held.push(TcpListener::bind("127.0.0.1:0").await.map_err(Failure::new)?);
-        }
         let mut ports = Vec::new();
-        for listener in held {
-            ports.push(listener.local_addr().map_err(Failure::new)?.port());
+        for _ in 0..count {
+            let socket = TcpSocket::new_v4().map_err(Failure::new)?;
+            socket.set_reuseaddr(cfg!(target_os = "linux")).map_err(Failure::new)?;
+            socket.bind((Ipv4Addr::LOCALHOST, 0).into()).map_err(Failure::new)?;
+            ports.push(socket.local_addr().map_err(Failure::new)?.port());
+            held.push(socket);
+        }
+        // Linux gives a bound port to no other program, but lets a node listen there. Other systems need it free.
+        if !cfg!(target_os = "linux") {
+            held.clear();
         }
         Self::start(&ports, data, Vec::new(), None).await
     }

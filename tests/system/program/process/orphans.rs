@@ -23,7 +23,11 @@ async fn leaves_nobody(arguments: &[&str], servers: usize, signal: &str) -> Proc
     let folder = tempfile::tempdir().unwrap();
     let program = env!("CARGO_BIN_EXE_traitwire");
     let mut command = start(new_command(program).args(arguments).current_dir(folder.path()));
-    let servers = children(command.pid(), servers).await;
+    let pid = command.pid();
+    let servers = tokio::select! {
+        servers = children(pid, servers) => servers,
+        () = gone(pid) => panic!("{arguments:?} has ended by itself: {:?}", command.log.lines()),
+    };
     command.signal(signal).await;
     let status = command.exited().await;
     for pid in servers {
