@@ -218,7 +218,7 @@ impl Driver {
             let deadline = self.clock.begin_wait(self.core.next_deadline());
             let wake_at = self.remote_calls.due_by(deadline);
             if let Some(watchdog) = &self.watchdog {
-                watchdog.note_round();
+                watchdog.note_round(self.clock.waits_since().into_std());
             }
             let mut inbox_is_closed = false;
             tokio::select! {

@@ -106,6 +106,8 @@ struct Ids {
 struct Peer {
     /// The URL. Unknown if the caller has made the client.
     url: Option<String>,
+    /// What presents this node's certificate to the peer, if there is one.
+    http: Option<HttpClientSource>,
     /// For votes, heartbeats and small entries.
     small: RaftStub,
     /// For large entries and pieces of snapshots.
@@ -217,18 +219,25 @@ impl Peer {
         // The limit leaves room for the JSON around the commands.
         let limits = CoalesceLimits::default().max_websocket_call_bytes(FAST_LINK_LARGE_BYTES * 3 / 2);
         let small = builder().coalesce(limits).websockets(1).build();
-        Self::new(Some(url.to_owned()), small, large)
+        Self { http, ..Self::new(Some(url.to_owned()), small, large) }
     }
 
     fn new(url: Option<String>, small: RpcClient, large: RpcClient) -> Self {
         let spoken = Spoken::new(Protocols::OWN);
-        Self { url, small: RaftStub::new(small), large: RaftStub::new(large), separate: OnceLock::new(), spoken }
+        Self {
+            url,
+            http: None,
+            small: RaftStub::new(small),
+            large: RaftStub::new(large),
+            separate: OnceLock::new(),
+            spoken,
+        }
     }
 
     /// A client that shares no connection with the other two. `None` if the application has made its own clients.
-    fn separate_client(&self, profile: &Profile, from: NodeId, to: NodeId) -> Option<&RaftStub> {
+    fn separate_client(&self, profile: &Profile, from: NodeId) -> Option<&RaftStub> {
         let connect = || {
-            let http = match only_to(profile.http.as_ref(), &profile.cluster, to) {
+            let http = match &self.http {
                 Some(http) => Some(http.without_connections()?),
                 None => None,
             };
@@ -273,7 +282,7 @@ impl PeerTransport for RpcTransport {
 
     async fn announce_stall(&self, to: NodeId, args: StallArgs) {
         if let Ok(peer) = self.peer(to)
-            && let Some(client) = peer.separate_client(&self.profile, self.from, to)
+            && let Some(client) = peer.separate_client(&self.profile, self.from)
             && let Err(error) = client.stalled(self.sender(to, &peer), args).await
         {
             tracing::debug!(to, "no answer to a stall notice: {error}");

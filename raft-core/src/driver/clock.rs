@@ -38,6 +38,11 @@ impl Clock {
         }
     }
 
+    /// When the last wait began.
+    pub(super) fn waits_since(&self) -> Instant {
+        self.waits_since
+    }
+
     /// Ends a wait. The part of it that exceeds one heartbeat interval does not count as time.
     pub(super) fn end_wait(&mut self) {
         self.origin += self.waits_since.elapsed().saturating_sub(self.heartbeat);

@@ -46,21 +46,16 @@ impl Watchdog {
     pub(super) fn start(watched: Watched) -> io::Result<Self> {
         let last_round = Arc::new(Mutex::new(Instant::now()));
         let (stop, stopped) = oneshot::channel();
-        let watching = watched.watch(last_round.clone());
-        let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-            Ok(runtime) => {
-                runtime.spawn(watching);
-                let _ = runtime.block_on(stopped);
-            }
-            Err(error) => tracing::error!("a long command may cause an election, for lack of a watchdog: {error}"),
-        };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime.spawn(watched.watch(last_round.clone()));
+        let run = move || runtime.block_on(stopped);
         std::thread::Builder::new().name("raft-watchdog".into()).spawn(run)?;
         Ok(Self { last_round, _stop: stop })
     }
 
-    /// The driver has run.
-    pub(super) fn note_round(&self) {
-        *self.last_round.lock() = Instant::now();
+    /// The driver has ended a round at `ended`.
+    pub(super) fn note_round(&self, ended: Instant) {
+        *self.last_round.lock() = ended;
     }
 }
 
