@@ -109,6 +109,10 @@ enum Chosen {
 }
 
 impl Chosen {
+    fn is_node(&self) -> bool {
+        matches!(self.built_in(), Some(Command::Serve(_)))
+    }
+
     /// Reads the command that the user has chosen: a built-in one, or one of the application, which `read_own` parses.
     /// For `serve` and `cluster`, this also stores the values of the application's settings.
     fn read(matches: &ArgMatches, read_own: Option<ReadOwnCommand>) -> Result<Self, clap::Error> {
@@ -141,7 +145,7 @@ fn run(service: Box<dyn Service>, read_own: Option<ReadOwnCommand>) -> ExitCode 
         Ok(parsed) => parsed,
         Err(code) => return code,
     };
-    if matches!(chosen.built_in(), Some(Command::Serve(_))) {
+    if chosen.is_node() {
         serve::allocator::tune();
     }
     start_logging(&chosen);
@@ -171,7 +175,7 @@ fn start_logging(chosen: &Chosen) {
         _ => logging::LogOptions::default(),
     };
     logging::start(options);
-    let is_node = matches!(chosen.built_in(), Some(Command::Serve(_)));
+    let is_node = chosen.is_node();
     if is_node {
         // Gives the log a thread of its own, so that a node never waits for standard error.
         if let Err(error) = logging::stop_blocking() {

@@ -35,7 +35,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use http::{Extensions, HeaderValue, Request, Response, StatusCode, header};
+use http::{Extensions, Request, Response, StatusCode};
 use hyper::body::{Frame, SizeHint};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -50,6 +50,7 @@ use super::admission::limits::Limits;
 use super::admission::source::RequestSource;
 use super::pace;
 use super::protocols::router;
+use super::response::close_after;
 use super::sockets::listener::ConnectionInfo;
 use super::sockets::socket::Socket;
 use super::sockets::table::{ActiveRequest, CloseRequest, Connection, OpenConnection};
@@ -162,7 +163,7 @@ async fn serve_http1<S>(
             let mut response = context.respond(request.map(Body::new)).await;
             // A WebSocket has buffers of its own.
             if !may_stay && response.status() != StatusCode::SWITCHING_PROTOCOLS {
-                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+                close_after(&mut response);
             }
             Ok::<_, Infallible>(response.map(|body| ResponseBody { body, _active: active }))
         }

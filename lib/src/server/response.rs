@@ -29,6 +29,11 @@ pub(super) static HTTP1_HEADERS: [HeaderName; 6] = [
 /// How long a caller should wait after `resource_exhausted`. The header has no shorter time.
 const RETRY_AFTER_SECONDS: &str = "1";
 
+/// Has an HTTP/1 connection closed after this response.
+pub(super) fn close_after<B>(response: &mut Response<B>) {
+    response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+}
+
 /// Why a request is rejected before any method is called.
 #[derive(Debug)]
 pub(super) struct Rejection {

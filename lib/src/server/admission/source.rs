@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use axum::body::Body;
-use http::{Extensions, HeaderValue, Response, header};
+use http::{Extensions, Response};
 use hyper::body::Body as _;
 
 use super::access::LocalAddress;
+use crate::server::response::close_after;
 use crate::server::sockets::table::Connection;
 
 /// Where a request comes from.
@@ -27,7 +28,7 @@ impl RequestSource<'_> {
             && !body.is_end_stream()
         {
             connection.set_unread_body();
-            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            close_after(&mut response);
         }
         response
     }

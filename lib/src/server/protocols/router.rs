@@ -33,7 +33,7 @@ use crate::server::admission::access;
 use crate::server::admission::content;
 use crate::server::admission::source::RequestSource;
 use crate::server::pages::health::HealthChecks;
-use crate::server::response::{Rejection, add_headers, add_headers_and_trailers, error_json, json};
+use crate::server::response::{Rejection, add_headers, add_headers_and_trailers, close_after, error_json, json};
 use crate::server::state::ServerState;
 use crate::stream::StreamSlot;
 
@@ -86,7 +86,7 @@ pub(in crate::server) async fn respond(
         Err(rejection) => source.leave_unread(&body, refuse(state, &head, rejection)),
     };
     if state.is_shutting_down() {
-        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        close_after(&mut response);
     }
     response
 }
@@ -116,7 +116,7 @@ fn refuse_on_probation(state: &ServerState, source: RequestSource<'_>, head: &Pa
     if head.version == Version::HTTP_2 {
         connection.request_close();
     } else {
-        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        close_after(&mut response);
     }
     Some(response)
 }
