@@ -46,10 +46,19 @@ impl Watchdog {
     pub(super) fn start(watched: Watched) -> io::Result<Self> {
         let last_round = Arc::new(Mutex::new(Instant::now()));
         let (stop, stopped) = oneshot::channel();
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.spawn(watched.watch(last_round.clone()));
-        let run = move || runtime.block_on(stopped);
+        let watching = watched.watch(last_round.clone());
+        // The thread builds its runtime itself, because the caller's task could not drop one after a failure.
+        let (report, started) = std::sync::mpsc::channel();
+        let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => {
+                let _ = report.send(Ok(()));
+                runtime.spawn(watching);
+                let _ = runtime.block_on(stopped);
+            }
+            Err(error) => drop(report.send(Err(error))),
+        };
         std::thread::Builder::new().name("raft-watchdog".into()).spawn(run)?;
+        started.recv().map_err(io::Error::other)??;
         Ok(Self { last_round, _stop: stop })
     }
 
