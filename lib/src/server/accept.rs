@@ -26,6 +26,9 @@ const SHORTAGE_PART: usize = 2;
 const PEER_RESERVE: usize = 32;
 const PEER_RESERVE_PART: usize = 16;
 
+/// Why a full server refuses a connection, in its log.
+pub(super) const ALL_IN_USE: &str = "all connections are in use";
+
 /// Accepts connections, and serves each in a task of its own. Never returns.
 ///
 /// A full server closes idle or stalled connections to make room. If there are none, the new one gets a place in the
@@ -70,7 +73,7 @@ pub(super) async fn accept_connections<L: Listener>(listener: &L, state: &Server
                         tokio::spawn(serve_connection(socket, info, open, state.clone(), None));
                     }
                 }
-                None => log_refused("all connections are in use"),
+                None => log_refused(ALL_IN_USE),
             },
             // The peer has gone already or is refused, or the process has no file descriptors left. The next may do
             // better.
@@ -94,7 +97,7 @@ async fn accept<L: Listener>(listener: &L, state: &ServerState) -> io::Result<(L
     Ok((socket, info))
 }
 
-fn log_refused(why: &str) {
+pub(super) fn log_refused(why: &str) {
     static THROTTLE: LogThrottle = LogThrottle::new(LOG_INTERVAL);
     if let Some(suppressed) = THROTTLE.permit() {
         tracing::warn!(suppressed, "cannot accept a connection: {why}");

@@ -643,6 +643,21 @@ async fn peers_and_health_checks_connect_while_clients_use_all_connections() {
     assert!(refused["message"].as_str().unwrap().contains("2 connections"), "{refused}");
     soon(client.read_u8()).await.expect_err("the connection stays open");
 
+    let (mut sender, connection) =
+        h2::client::handshake(TcpStream::connect(&server.address).await.unwrap()).await.unwrap();
+    let connection = tokio::spawn(connection);
+    let mut status_of = async |path: &str| {
+        let request =
+            Request::post(format!("http://{}/{path}", server.address)).header("content-type", "application/grpc");
+        let (response, mut body) = sender.send_request(request.body(()).unwrap(), false).unwrap();
+        // An empty message. The server may have refused the call already.
+        let _ = body.send_data(vec![0; 5].into(), true);
+        soon(response).await.unwrap().headers().get("grpc-status").cloned()
+    };
+    assert_eq!(status_of("grpc.health.v1.Health/Check").await, None, "a status in the headers is an error");
+    assert_eq!(status_of("blobs.Blobs/Blob").await.unwrap(), "8");
+    let _ = soon(connection).await.unwrap();
+
     assert!(soon(reqwest::get(format!("http://{}/livez", server.address))).await.unwrap().status().is_success());
     assert_eq!(post(&server.address, "peer.tell", "{\"letters\":\"abc\"}").await, (200, json!(3)));
     let replies = post_as_peer(&server.address, &json!([call("peer.tell", json!({ "letters": "a" }), 1)])).await;

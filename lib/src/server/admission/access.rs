@@ -116,7 +116,7 @@ impl Access {
         };
         if checks_host
             && let Some(host) = foreign_host()
-            && !HEALTH_PATHS.contains(&head.uri.path())
+            && !is_health_check(head)
         {
             return Err(denied(format!(
                 "the host `{}` is not allowed: use an IP address or `localhost`, or allow the host \
@@ -279,6 +279,10 @@ fn denied(message: String) -> Rejection {
 
 fn malformed(message: &str) -> Rejection {
     RpcError::invalid_argument(message).into()
+}
+
+pub(in crate::server) fn is_health_check(head: &Parts) -> bool {
+    HEALTH_PATHS.contains(&head.uri.path())
 }
 
 #[cfg(test)]

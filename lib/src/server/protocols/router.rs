@@ -29,10 +29,10 @@ use crate::error::{Code, RpcError, RpcResult};
 use crate::headers::find_header;
 use crate::jsonrpc::{self, ErrorObject, is_array};
 use crate::log::Excerpt;
+use crate::server::accept::{ALL_IN_USE, log_refused};
 use crate::server::admission::access;
 use crate::server::admission::content;
 use crate::server::admission::source::RequestSource;
-use crate::server::pages::health::HealthChecks;
 use crate::server::response::{Rejection, add_headers, add_headers_and_trailers, close_after, error_json, json};
 use crate::server::state::ServerState;
 use crate::stream::StreamSlot;
@@ -108,9 +108,10 @@ pub(in crate::server) fn refuse(state: &ServerState, head: &Parts, rejection: Re
 fn refuse_on_probation(state: &ServerState, source: RequestSource<'_>, head: &Parts) -> Option<Response<Body>> {
     let connection = source.connection.filter(|connection| connection.is_on_probation())?;
     let path = head.uri.path().trim_start_matches('/');
-    if is_batch_of_peer(state, head) || state.is_for_peers(path) || HealthChecks::PATHS.contains(&path) {
+    if is_batch_of_peer(state, head) || state.is_for_peers(path) || access::is_health_check(head) {
         return None;
     }
+    log_refused(ALL_IN_USE);
     // The client's next connection may be an ordinary one.
     let mut response = refuse(state, head, state.connections().refusal().into());
     if head.version == Version::HTTP_2 {

@@ -49,7 +49,7 @@ impl Outcome {
     /// Judges the beginning of an answer in any protocol.
     pub(super) fn of(answer: io::Result<String>) -> Self {
         static LIMIT: LazyLock<Regex> =
-            LazyLock::new(|| Regex::new(r"[^:\n]*\d{3}( |%20)(bytes|streams|connections|levels)[^\n]{0,90}").unwrap());
+            LazyLock::new(|| Regex::new(r"[^:\n]*\d{3}( |%20)(bytes|streams|levels)[^\n]{0,90}").unwrap());
         static ERROR: LazyLock<Regex> = LazyLock::new(|| {
             Regex::new(r#""code":|"isError":true|grpc-status"?: ?"?[1-9]|^HTTP/1.1 [^2]|^$"#).unwrap()
         });
