@@ -9,6 +9,7 @@ mod guard;
 pub(super) mod limits;
 mod pause;
 mod queries;
+pub(super) mod query_pace;
 mod reads;
 pub(super) mod rows;
 pub(super) mod submission;

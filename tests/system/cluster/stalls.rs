@@ -1,5 +1,7 @@
 //! Commands and queries that block the thread of a node for longer than an election timeout.
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use traitwire::{CallOptions, Retry, RpcClient};
 use traitwire_raft::services::rsm::{NodeRole, Rsm, RsmStub};
 
@@ -75,4 +77,27 @@ async fn a_stalled_leader_with_certificates_stays() {
     let connect = |url| RpcClient::builder(url).http_client(http.clone()).build();
     let nodes: Vec<_> = machines.urls().into_iter().map(connect).collect();
     stalls_cause_no_election(&nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: nodes stall for seconds"]
+async fn a_command_overtakes_a_flood_of_slow_queries() {
+    const QUERIES: usize = 20;
+    let mut machines = machines().await;
+    machines.start_all(&[]).await;
+    let nodes: Vec<_> = machines.urls().into_iter().map(|url| RpcClient::new(url, 0)).collect();
+    until(PATIENCE, "a cluster that serves", async || printer(&nodes[0]).jam(0).await.ok()).await;
+    let (at, _) = leader(&nodes).await;
+
+    // Each has a client of its own, so that they share no request.
+    let inspect = |url| tokio::spawn(async move { printer(&RpcClient::new(url, 0)).inspect(1).await });
+    let mut flood: FuturesUnordered<_> = (0..QUERIES).map(|_| inspect(machines.urls()[at].clone())).collect();
+    flood.next().await.unwrap().unwrap().unwrap();
+    printer(&nodes[at]).jam(0).await.unwrap();
+    let waiting = flood.iter().filter(|query| !query.is_finished()).count();
+    assert!(waiting >= QUERIES / 2, "only {waiting} queries were still waiting");
+
+    while let Some(answer) = flood.next().await {
+        answer.unwrap().unwrap();
+    }
 }

@@ -16,7 +16,9 @@ use super::rows::{Query, QueryTurn};
 use crate::rsm::large::{HUGE_BYTES, LargeAnswers, SPARE_BYTES_WHILE_SHORT, encode_answer, may_take_spare};
 use crate::rsm::memory::is_short_of_memory;
 use crate::rsm::state::AppliedState;
-use crate::rsm::{ApplyContext, DynMachine, DynRsm, deadline, not_submitted, refused, stopping, undecodable};
+use crate::rsm::{
+    ApplyContext, DynMachine, DynRsm, commit_deadline, deadline, not_submitted, refused, stopping, undecodable,
+};
 use crate::rules;
 use crate::services::raft::Index;
 use crate::services::rsm::{BATCH_REPLY_BYTES, BatchOutcome, ReplyErr};
@@ -39,9 +41,9 @@ impl DynRsm {
         self.answer_raw(query.get(), None).await
     }
 
-    /// Answers queries after a single confirmation. It omits those whose last answer was large, and all that remain
-    /// once the reply is full, the time is over, or a slow disk would have to read more. The client asks for those
-    /// again, each alone.
+    /// Answers queries after a single confirmation. It omits those whose last answer was large or whose method
+    /// pauses, and all that remain once the reply is full, the time is over, or a slow disk would have to read more.
+    /// The client asks for those again, each alone.
     pub(crate) async fn query_batch(&self, queries: &[Box<RawValue>]) -> Result<Vec<BatchOutcome>, ReplyErr> {
         self.raft.metrics().batched_queries.inc_by(queries.len() as u64);
         self.confirm_read().await?;
@@ -66,7 +68,8 @@ impl DynRsm {
             let is_batch_over =
                 outcomes.len() >= ready_count || bytes >= BATCH_REPLY_BYTES || began.elapsed() >= BATCH_TIME;
             // `expects` says whether the last answer to this query was large.
-            let outcome = if is_batch_over || self.large.expects(&query) {
+            let must_wait = self.large.expects(&query) || self.slow_methods.paused(|| query.method()).is_some();
+            let outcome = if is_batch_over || must_wait {
                 BatchOutcome::Omitted
             } else {
                 self.answer_raw(query, turn.as_ref()).await.into()
@@ -107,9 +110,15 @@ impl DynRsm {
         turn_of_batch: Option<&QueryTurn>,
         read: impl FnOnce(&ApplyContext, &dyn DynMachine) -> Result<RpcResult<Unwritten>, E>,
     ) -> Result<Result<RpcResult<String>, E>, ReplyErr> {
+        let method = || query.method();
+        let mut first_in_queue = None;
+        if let Some(paused) = self.slow_methods.paused(method) {
+            let turn = Box::pin(timeout_at(commit_deadline(0), paused.wait_for_turn())).await;
+            first_in_queue =
+                turn.map_err(|_| not_submitted("too many slow queries of this method wait: try again later"))?;
+        }
         // A size is expected only if the last answer was large. The permit comes before the read, so that only a few
         // large values are in memory at a time.
-        let method = || query.as_call(None).map(|call| call.method);
         let expected_bytes = self.large.expected_bytes(query).or_else(|| self.large.suspects(method).then_some(0));
         let mut large = None;
         if let Some(expected_bytes) = expected_bytes {
@@ -127,10 +136,14 @@ impl DynRsm {
         }
         let run = |state: &AppliedState| {
             let read = || read(&state.query_context(), &*state.machine);
-            match turn_of_batch.or(own_turn.as_ref()) {
+            let began = Instant::now();
+            let result = match turn_of_batch.or(own_turn.as_ref()) {
                 Some(turn) => self.run_in_turn(turn, query, read),
                 None => read(),
-            }
+            };
+            self.slow_methods.note_run(method, began, Instant::now());
+            drop(first_in_queue);
+            result
         };
         let mut value = match self.with_state(run).await? {
             Ok(Ok(value)) => value,

@@ -6,26 +6,26 @@
 
 use std::hash::Hash;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use traitwire::Bytes;
 use traitwire::sync::Mutex;
 
+use super::query_pace::Pace;
 use crate::access::caller_name;
 use crate::rows::read_ahead::{Call, Plan, Priority, ROWS_MAX, ReadAhead};
 use crate::rsm::{DynRsm, WAIT_MAX, deadline, not_submitted};
 use crate::services::rsm::ReplyErr;
 
-/// Once queries have run for this long, the next ones wait for [`PAUSE`], in which heartbeats leave and arrive.
-const RUN_TIME_MAX: Duration = Duration::from_millis(10);
-const PAUSE: Duration = Duration::from_millis(1);
-
 /// A query in one of the forms in which it arrives. Its hash identifies it.
 pub(crate) trait Query: Hash + Sync {
     /// `None` if it has no method and arguments that can be told apart.
     fn as_call<'a>(&'a self, caller: Option<&'a str>) -> Option<Call<'a>>;
+
+    fn method(&self) -> Option<&str> {
+        self.as_call(None).map(|call| call.method)
+    }
 }
 
 /// In the form of the log.
@@ -53,28 +53,6 @@ pub(in crate::rsm) struct SlowQueries {
 impl Default for SlowQueries {
     fn default() -> Self {
         Self { room: Arc::new(Semaphore::new(ROWS_MAX)), pace: Mutex::default() }
-    }
-}
-
-#[derive(Default)]
-struct Pace {
-    /// For how long queries have run since the last pause.
-    run_time: Duration,
-    pause_end: Option<Instant>,
-}
-
-impl Pace {
-    fn note_run(&mut self, began: Instant, ended: Instant) {
-        self.run_time += ended - began;
-        if self.run_time >= RUN_TIME_MAX {
-            self.run_time = Duration::ZERO;
-            self.pause_end = Some(ended + PAUSE);
-        }
-    }
-
-    /// `None` if a query may run.
-    fn paused_until(&self, now: Instant) -> Option<Instant> {
-        self.pause_end.filter(|end| now < *end)
     }
 }
 
@@ -149,23 +127,4 @@ impl DynRsm {
 
 fn disk_is_slow() -> ReplyErr {
     not_submitted(format!("the disk is too slow for so many queries, and each waits at most {WAIT_MAX:?}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn queries_pause_once_they_have_run_for_long_together() {
-        let mut pace = Pace::default();
-        let mut now = Instant::now();
-        for (run_ms, pauses) in [(4, false), (5, false), (1, true), (9, false), (60, true), (0, false)] {
-            let began = now;
-            now += Duration::from_millis(run_ms);
-            pace.note_run(began, now);
-            assert_eq!(pace.paused_until(now), pauses.then_some(now + PAUSE), "{run_ms}");
-            now += PAUSE;
-            assert_eq!(pace.paused_until(now), None);
-        }
-    }
 }

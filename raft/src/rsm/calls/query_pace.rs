@@ -1,0 +1,187 @@
+//! Pauses between slow queries, so that a flood of one method leaves time for all other calls.
+//!
+//! A query blocks its thread, and a runtime runs all tasks that are ready before one that becomes ready later. Behind a
+//! thousand queries of 100 ms, a small call would wait for minutes. So a method whose queries have run for long pauses,
+//! and its next queries wait in a queue of their own.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::{Instant, sleep_until, timeout};
+use traitwire::sync::Mutex;
+
+use crate::rsm::hash_of;
+
+/// A shorter query does not count, so that the usual ones take no lock.
+const SLOW_TIME: Duration = Duration::from_millis(1);
+
+/// Once queries have run for this long, the next ones pause.
+const RUN_TIME_MAX: Duration = Duration::from_millis(10);
+
+/// A pause lasts for this part of the time that the queries have run: an eighth.
+const PAUSE_PART: u32 = 8;
+
+/// If a queue has not moved for this long after a pause, nobody polls its first query, and the others go ahead.
+const STUCK_TIME: Duration = Duration::from_millis(500);
+
+/// With this many slow methods, all are forgotten.
+const METHODS_MAX: usize = 1024;
+
+/// When some queries must pause.
+#[derive(Default)]
+pub(super) struct Pace {
+    /// For how long they have run since the last pause.
+    run_time: Duration,
+    pause_end: Option<Instant>,
+}
+
+impl Pace {
+    pub(super) fn note_run(&mut self, began: Instant, ended: Instant) {
+        self.run_time += ended - began;
+        if self.run_time >= RUN_TIME_MAX {
+            self.pause_end = Some(ended + self.run_time / PAUSE_PART);
+            self.run_time = Duration::ZERO;
+        }
+    }
+
+    /// `None` if a query may run.
+    pub(super) fn paused_until(&self, now: Instant) -> Option<Instant> {
+        self.pause_end.filter(|end| now < *end)
+    }
+}
+
+/// The methods that have had slow queries.
+#[derive(Default)]
+pub(in crate::rsm) struct SlowMethods {
+    /// By the hash of the name, which a caller may have made up.
+    methods: Mutex<BTreeMap<u64, Arc<SlowMethod>>>,
+    /// If this is false, none of them pauses. It changes only under the lock of `methods`.
+    may_pause: AtomicBool,
+}
+
+#[derive(Default)]
+pub(super) struct SlowMethod {
+    pace: Mutex<Pace>,
+    /// Held by the first query that waits. The lock is fair, so the others follow in the order of their arrival.
+    queue: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl SlowMethods {
+    /// Notes that a query has just run.
+    #[inline]
+    pub(super) fn note_run<'a>(&self, method: impl FnOnce() -> Option<&'a str>, began: Instant, ended: Instant) {
+        if ended - began >= SLOW_TIME
+            && let Some(method) = method()
+        {
+            let mut methods = self.methods.lock();
+            if methods.len() >= METHODS_MAX {
+                methods.clear();
+            }
+            methods.entry(hash_of(method)).or_default().pace.lock().note_run(began, ended);
+            self.may_pause.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// The method of a query, if that must wait.
+    #[inline]
+    pub(super) fn paused<'a>(&self, method: impl FnOnce() -> Option<&'a str>) -> Option<Arc<SlowMethod>> {
+        if !self.may_pause.load(Ordering::Relaxed) {
+            return None;
+        }
+        let method = method()?;
+        let now = Instant::now();
+        let methods = self.methods.lock();
+        self.may_pause.store(methods.values().any(|slow| slow.paused_until(now).is_some()), Ordering::Relaxed);
+        methods.get(&hash_of(method)).filter(|slow| slow.paused_until(now).is_some()).cloned()
+    }
+}
+
+impl SlowMethod {
+    fn paused_until(&self, now: Instant) -> Option<Instant> {
+        self.pace.lock().paused_until(now)
+    }
+
+    /// Waits for the queries that have come earlier, and for the end of the pause. The next query waits until the
+    /// result is dropped, which must not be before this run is noted.
+    pub(super) async fn wait_for_turn(&self) -> Option<OwnedMutexGuard<()>> {
+        // The same future serves all rounds, so that this query keeps its position.
+        let mut position = pin!(self.queue.clone().lock_owned());
+        let first = loop {
+            match timeout(STUCK_TIME, &mut position).await {
+                Ok(first) => break first,
+                Err(_) if self.is_stuck(Instant::now()) => return None,
+                Err(_) => {}
+            }
+        };
+        while let Some(pause_end) = self.paused_until(Instant::now()) {
+            sleep_until(pause_end).await;
+        }
+        Some(first)
+    }
+
+    fn is_stuck(&self, now: Instant) -> bool {
+        self.pace.lock().pause_end.is_none_or(|end| now >= end + STUCK_TIME)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use futures_util::future::join_all;
+
+    use super::*;
+
+    const QUERY_TIME: Duration = Duration::from_millis(800);
+
+    /// Notes a query of `list` that ends now.
+    fn run_list(slow: &SlowMethods) {
+        let now = Instant::now();
+        slow.note_run(|| Some("list"), now - QUERY_TIME, now);
+    }
+
+    #[test]
+    fn queries_pause_once_they_have_run_for_long_together() {
+        let mut pace = Pace::default();
+        let mut now = Instant::now();
+        for (run_ms, pause_ms) in [(4, None), (5, None), (7, Some(2)), (9, None), (71, Some(10)), (0, None)] {
+            let began = now;
+            now += Duration::from_millis(run_ms);
+            pace.note_run(began, now);
+            let pause_end = pause_ms.map(|ms| now + Duration::from_millis(ms));
+            assert_eq!(pace.paused_until(now), pause_end, "{run_ms}");
+            now = pause_end.unwrap_or(now);
+            assert_eq!(pace.paused_until(now), None);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_queries_of_a_slow_method_run_in_order_and_hold_up_no_others() {
+        let slow = SlowMethods::default();
+        let began = Instant::now();
+        let list = async || {
+            let _first = match slow.paused(|| Some("list")) {
+                Some(method) => method.wait_for_turn().await,
+                None => None,
+            };
+            run_list(&slow);
+            assert!(slow.paused(|| Some("get")).is_none());
+            began.elapsed()
+        };
+        let starts = join_all((0..20).map(|_| list())).await;
+        assert_eq!(starts, Vec::from_iter((0..20).map(|earlier| earlier * QUERY_TIME / PAUSE_PART)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_query_that_nobody_polls_does_not_block_its_method() {
+        let slow = SlowMethods::default();
+        run_list(&slow);
+        let method = slow.paused(|| Some("list")).unwrap();
+        let mut forgotten = pin!(method.wait_for_turn());
+        assert!(forgotten.as_mut().now_or_never().is_none());
+        assert!(timeout(3 * STUCK_TIME, method.wait_for_turn()).await.unwrap().is_none());
+    }
+}
