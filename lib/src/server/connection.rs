@@ -50,7 +50,7 @@ use super::admission::limits::Limits;
 use super::admission::source::RequestSource;
 use super::pace;
 use super::protocols::router;
-use super::response::close_after;
+use super::response::set_connection_close;
 use super::sockets::listener::ConnectionInfo;
 use super::sockets::socket::Socket;
 use super::sockets::table::{ActiveRequest, CloseRequest, Connection, OpenConnection};
@@ -163,7 +163,7 @@ async fn serve_http1<S>(
             let mut response = context.respond(request.map(Body::new)).await;
             // A WebSocket has buffers of its own.
             if !may_stay && response.status() != StatusCode::SWITCHING_PROTOCOLS {
-                close_after(&mut response);
+                set_connection_close(&mut response);
             }
             Ok::<_, Infallible>(response.map(|body| ResponseBody { body, _active: active }))
         }

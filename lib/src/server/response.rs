@@ -30,7 +30,7 @@ pub(super) static HTTP1_HEADERS: [HeaderName; 6] = [
 const RETRY_AFTER_SECONDS: &str = "1";
 
 /// Has an HTTP/1 connection closed after this response.
-pub(super) fn close_after<B>(response: &mut Response<B>) {
+pub(super) fn set_connection_close<B>(response: &mut Response<B>) {
     response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
 }
 

@@ -7,7 +7,7 @@ use http::{Extensions, Response};
 use hyper::body::Body as _;
 
 use super::access::LocalAddress;
-use crate::server::response::close_after;
+use crate::server::response::set_connection_close;
 use crate::server::sockets::table::Connection;
 
 /// Where a request comes from.
@@ -28,7 +28,7 @@ impl RequestSource<'_> {
             && !body.is_end_stream()
         {
             connection.set_unread_body();
-            close_after(&mut response);
+            set_connection_close(&mut response);
         }
         response
     }

@@ -33,7 +33,9 @@ use crate::server::accept::{ALL_IN_USE, log_refused};
 use crate::server::admission::access;
 use crate::server::admission::content;
 use crate::server::admission::source::RequestSource;
-use crate::server::response::{Rejection, add_headers, add_headers_and_trailers, close_after, error_json, json};
+use crate::server::response::{
+    Rejection, add_headers, add_headers_and_trailers, error_json, json, set_connection_close,
+};
 use crate::server::state::ServerState;
 use crate::stream::StreamSlot;
 
@@ -86,7 +88,7 @@ pub(in crate::server) async fn respond(
         Err(rejection) => source.leave_unread(&body, refuse(state, &head, rejection)),
     };
     if state.is_shutting_down() {
-        close_after(&mut response);
+        set_connection_close(&mut response);
     }
     response
 }
@@ -117,7 +119,7 @@ fn refuse_on_probation(state: &ServerState, source: RequestSource<'_>, head: &Pa
     if head.version == Version::HTTP_2 {
         connection.request_close();
     } else {
-        close_after(&mut response);
+        set_connection_close(&mut response);
     }
     Some(response)
 }

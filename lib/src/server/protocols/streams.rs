@@ -24,7 +24,7 @@ use crate::call::Call;
 use crate::error::{Code, RpcError, RpcResult};
 use crate::server::admission::content::{list_items, media_type};
 use crate::server::pace;
-use crate::server::response::{ACCEL_BUFFERING, Rejection, close_after};
+use crate::server::response::{ACCEL_BUFFERING, Rejection, set_connection_close};
 use crate::server::state::{ServerCall, ServerState, StreamPermit, shutting_down};
 use crate::stream::{Items, StreamItem, StreamSlot};
 
@@ -94,7 +94,7 @@ pub(super) async fn answer(
     };
     if is_event_source {
         // Otherwise the next attempt after a shutdown would use this connection, and keep the old server waiting.
-        close_after(&mut response);
+        set_connection_close(&mut response);
     }
     response
 }
