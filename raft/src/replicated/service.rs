@@ -26,6 +26,9 @@ use crate::services::replicated::retries;
 use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, RsmStub};
 use tokio::sync::watch;
 
+/// Shorter arguments are quick to check whatever their shape, and are not worth reading the clock.
+const SLOW_CHECK_BYTES: usize = 256;
+
 /// A node gives up shortly before the deadline, so that its answer arrives: by at most this part of the time that it
 /// has spent, and this pause.
 const EARLY_PART: u32 = 8;
@@ -233,7 +236,14 @@ impl Server for ReplicaService {
         let methods = self.access.methods;
         let method = methods.find(name)?;
         // An invalid call gets its answer even if there is no leader.
-        let args = methods.checked(method, args)?;
+        let args = if args.len() < SLOW_CHECK_BYTES {
+            methods.checked(method, args)?
+        } else {
+            // The commands of a batch or a WebSocket enter the log in the order of their arrival.
+            let keeps_order =
+                || !method.is_read_only() && CallContext::current().is_some_and(|call| call.shares_headers());
+            Box::pin(self.rsm.check_in_turn(method.name, keeps_order, || methods.checked(method, args))).await??
+        };
         if method.is_stream() {
             return Box::pin(follow(Arc::new(self.clone()), methods, method, &args)).await;
         }

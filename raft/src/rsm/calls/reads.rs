@@ -16,9 +16,7 @@ use super::rows::{Query, QueryTurn};
 use crate::rsm::large::{HUGE_BYTES, LargeAnswers, SPARE_BYTES_WHILE_SHORT, encode_answer, may_take_spare};
 use crate::rsm::memory::is_short_of_memory;
 use crate::rsm::state::AppliedState;
-use crate::rsm::{
-    ApplyContext, DynMachine, DynRsm, commit_deadline, deadline, not_submitted, refused, stopping, undecodable,
-};
+use crate::rsm::{ApplyContext, DynMachine, DynRsm, deadline, not_submitted, refused, stopping, undecodable};
 use crate::rules;
 use crate::services::raft::Index;
 use crate::services::rsm::{BATCH_REPLY_BYTES, BatchOutcome, ReplyErr};
@@ -113,9 +111,7 @@ impl DynRsm {
         let method = || query.method();
         let mut first_in_queue = None;
         if let Some(paused) = self.slow_methods.paused(method) {
-            let turn = Box::pin(timeout_at(commit_deadline(0), paused.wait_for_turn())).await;
-            first_in_queue =
-                turn.map_err(|_| not_submitted("too many slow queries of this method wait: try again later"))?;
+            first_in_queue = Box::pin(paused.wait_for_turn()).await?;
         }
         // A size is expected only if the last answer was large. The permit comes before the read, so that only a few
         // large values are in memory at a time.

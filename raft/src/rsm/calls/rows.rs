@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use traitwire::Bytes;
 use traitwire::sync::Mutex;
 
-use super::query_pace::Pace;
+use super::method_pace::Pace;
 use crate::access::caller_name;
 use crate::rows::read_ahead::{Call, Plan, Priority, ROWS_MAX, ReadAhead};
 use crate::rsm::{DynRsm, WAIT_MAX, deadline, not_submitted};

@@ -1,8 +1,8 @@
-//! Pauses between slow queries, so that a flood of one method leaves time for all other calls.
+//! Pauses between slow calls, so that a flood of one method leaves time for all others.
 //!
-//! A query blocks its thread, and a runtime runs all tasks that are ready before one that becomes ready later. Behind a
-//! thousand queries of 100 ms, a small call would wait for minutes. So a method whose queries have run for long pauses,
-//! and its next queries wait in a queue of their own.
+//! A query blocks its thread, and so does the check of a call's arguments. A runtime runs all tasks that are ready
+//! before one that becomes ready later, so behind a thousand calls of 100 ms, a small one would wait for minutes. Hence
+//! a method whose calls have run for long pauses, and its next calls wait in a queue of their own.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -11,27 +11,28 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::OwnedMutexGuard;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use traitwire::sync::Mutex;
 
-use crate::rsm::hash_of;
+use crate::rsm::{DynRsm, commit_deadline, hash_of, not_submitted};
+use crate::services::rsm::ReplyErr;
 
-/// A shorter query does not count, so that the usual ones take no lock.
+/// A shorter call does not count, so that the usual ones take no lock.
 const SLOW_TIME: Duration = Duration::from_millis(1);
 
-/// Once queries have run for this long, the next ones pause.
+/// Once calls have run for this long, the next ones pause.
 const RUN_TIME_MAX: Duration = Duration::from_millis(10);
 
-/// A pause lasts for this part of the time that the queries have run: an eighth.
+/// A pause lasts for this part of the time that the calls have run: an eighth.
 const PAUSE_PART: u32 = 8;
 
-/// If a queue has not moved for this long after a pause, nobody polls its first query, and the others go ahead.
+/// If a queue has not moved for this long after a pause, nobody polls its first call, and the others go ahead.
 const STUCK_TIME: Duration = Duration::from_millis(500);
 
 /// With this many slow methods, all are forgotten.
 const METHODS_MAX: usize = 1024;
 
-/// When some queries must pause.
+/// When some calls must pause.
 #[derive(Default)]
 pub(super) struct Pace {
     /// For how long they have run since the last pause.
@@ -48,13 +49,13 @@ impl Pace {
         }
     }
 
-    /// `None` if a query may run.
+    /// `None` if a call may run.
     pub(super) fn paused_until(&self, now: Instant) -> Option<Instant> {
         self.pause_end.filter(|end| now < *end)
     }
 }
 
-/// The methods that have had slow queries.
+/// The methods that have had slow calls.
 #[derive(Default)]
 pub(in crate::rsm) struct SlowMethods {
     /// By the hash of the name, which a caller may have made up.
@@ -66,12 +67,12 @@ pub(in crate::rsm) struct SlowMethods {
 #[derive(Default)]
 pub(super) struct SlowMethod {
     pace: Mutex<Pace>,
-    /// Held by the first query that waits. The lock is fair, so the others follow in the order of their arrival.
+    /// Held by the first call that waits. The lock is fair, so the others follow in the order of their arrival.
     queue: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl SlowMethods {
-    /// Notes that a query has just run.
+    /// Notes that a call has just run.
     #[inline]
     pub(super) fn note_run<'a>(&self, method: impl FnOnce() -> Option<&'a str>, began: Instant, ended: Instant) {
         if ended - began >= SLOW_TIME
@@ -86,7 +87,7 @@ impl SlowMethods {
         }
     }
 
-    /// The method of a query, if that must wait.
+    /// The method of a call, if that must wait.
     #[inline]
     pub(super) fn paused<'a>(&self, method: impl FnOnce() -> Option<&'a str>) -> Option<Arc<SlowMethod>> {
         if !self.may_pause.load(Ordering::Relaxed) {
@@ -105,10 +106,15 @@ impl SlowMethod {
         self.pace.lock().paused_until(now)
     }
 
-    /// Waits for the queries that have come earlier, and for the end of the pause. The next query waits until the
-    /// result is dropped, which must not be before this run is noted.
-    pub(super) async fn wait_for_turn(&self) -> Option<OwnedMutexGuard<()>> {
-        // The same future serves all rounds, so that this query keeps its position.
+    /// Waits for the calls that have come earlier, and for the end of the pause. The next call waits until the result is
+    /// dropped, which must not be before this run is noted. Fails when the caller's time is over.
+    pub(super) async fn wait_for_turn(&self) -> Result<Option<OwnedMutexGuard<()>>, ReplyErr> {
+        let turn = timeout_at(commit_deadline(0), self.pass_queue()).await;
+        turn.map_err(|_| not_submitted("too many slow calls of this method wait: try again later"))
+    }
+
+    async fn pass_queue(&self) -> Option<OwnedMutexGuard<()>> {
+        // The same future serves all rounds, so that this call keeps its position.
         let mut position = pin!(self.queue.clone().lock_owned());
         let first = loop {
             match timeout(STUCK_TIME, &mut position).await {
@@ -125,6 +131,26 @@ impl SlowMethod {
 
     fn is_stuck(&self, now: Instant) -> bool {
         self.pace.lock().pause_end.is_none_or(|end| now >= end + STUCK_TIME)
+    }
+}
+
+impl DynRsm {
+    /// Runs `check` on the arguments of a call. Checks have queues apart from those of queries, or a query that has
+    /// passed its check would wait behind all the checks again. A call that `keeps_order` never waits.
+    pub(crate) async fn check_in_turn<T>(
+        &self,
+        method: &str,
+        keeps_order: impl FnOnce() -> bool,
+        check: impl FnOnce() -> T,
+    ) -> Result<T, ReplyErr> {
+        let _first_in_queue = match self.slow_checks.paused(|| Some(method)) {
+            Some(paused) if !keeps_order() => Box::pin(paused.wait_for_turn()).await?,
+            Some(_) | None => None,
+        };
+        let began = Instant::now();
+        let checked = check();
+        self.slow_checks.note_run(|| Some(method), began, Instant::now());
+        Ok(checked)
     }
 }
 
@@ -164,7 +190,7 @@ mod tests {
         let began = Instant::now();
         let list = async || {
             let _first = match slow.paused(|| Some("list")) {
-                Some(method) => method.wait_for_turn().await,
+                Some(method) => method.wait_for_turn().await.unwrap(),
                 None => None,
             };
             run_list(&slow);
@@ -182,6 +208,6 @@ mod tests {
         let method = slow.paused(|| Some("list")).unwrap();
         let mut forgotten = pin!(method.wait_for_turn());
         assert!(forgotten.as_mut().now_or_never().is_none());
-        assert!(timeout(3 * STUCK_TIME, method.wait_for_turn()).await.unwrap().is_none());
+        assert!(timeout(3 * STUCK_TIME, method.pass_queue()).await.unwrap().is_none());
     }
 }
