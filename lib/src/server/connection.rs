@@ -160,6 +160,8 @@ async fn serve_http1<S>(
         let context = Arc::clone(context);
         let active = context.connection.begin_request();
         async move {
+            // hyper serves pipelined requests in one poll.
+            pace::yield_if_long().await;
             let mut response = context.respond(request.map(Body::new)).await;
             // A WebSocket has buffers of its own.
             if !may_stay && response.status() != StatusCode::SWITCHING_PROTOCOLS {

@@ -6,7 +6,7 @@
 //! at its sockets and timers, and has run the tasks that were ready.
 //!
 //! Each task that works for callers is paced as a whole, by [`run`]. Loops that do much in one poll also ask by
-//! themselves.
+//! themselves, and those that serve one request after another call [`yield_if_long`] before each.
 //!
 //! A runtime with several threads needs none of this, since its tasks can move.
 
@@ -36,6 +36,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 thread_local! {
     static WORKED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    /// When the poll of [`run`] began that is under way.
+    static POLL_BEGAN: Cell<Option<Instant>> = const { Cell::new(None) };
     /// A task that ends once the others have had their rounds, and when it was spawned.
     static OTHERS: RefCell<Option<(JoinHandle<()>, Instant)>> = const { RefCell::new(None) };
 }
@@ -118,7 +120,44 @@ pub(super) fn run<F: Future>(is_peer: impl Fn() -> bool, mut future: Pin<&mut F>
             return future.as_mut().poll(context);
         }
         ready!(poll_turn(context));
-        count(|| future.as_mut().poll(context))
+        let _counted = CountedPoll::begin();
+        future.as_mut().poll(context)
+    })
+}
+
+/// A poll of [`run`]. Its time counts when it ends, also by a panic.
+struct CountedPoll {
+    began: Instant,
+    /// The beginning of a poll around this one.
+    outer: Option<Instant>,
+}
+
+impl CountedPoll {
+    #[inline]
+    fn begin() -> Self {
+        let began = Instant::now();
+        Self { began, outer: POLL_BEGAN.replace(Some(began)) }
+    }
+}
+
+impl Drop for CountedPoll {
+    #[inline]
+    fn drop(&mut self) {
+        POLL_BEGAN.set(self.outer);
+        add(Instant::now() - self.began);
+    }
+}
+
+/// Ends the current poll of [`run`] if it has taken a whole turn. Requests that are all ready, and whose handlers never
+/// wait, would otherwise be served in one poll, which no pause can interrupt.
+#[inline]
+pub(super) fn yield_if_long() -> impl Future<Output = ()> {
+    poll_fn(|context| {
+        if POLL_BEGAN.get().is_none_or(|began| began.elapsed() < TURN) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
     })
 }
 

@@ -25,4 +25,5 @@ mod spread_test;
 mod start_test;
 mod stream_test;
 mod tls_test;
+mod turns_test;
 mod websocket_test;

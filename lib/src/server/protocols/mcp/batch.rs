@@ -16,6 +16,7 @@ use super::{accepted, respond};
 use crate::call::Call;
 use crate::jsonrpc::{INVALID_REQUEST, PARSE_ERROR};
 use crate::log::brief;
+use crate::server::pace;
 use crate::server::response::json;
 use crate::server::state::ServerState;
 
@@ -27,6 +28,7 @@ pub(super) async fn answer(state: &ServerState, call: &Call, body: &Bytes) -> Re
     let requests = parse(body)?;
     let mut parts = Vec::new();
     for request in &requests {
+        pace::yield_if_long().await;
         let call = Call { shares_headers: requests.len() > 1, ..call.clone() };
         let response = respond(state, call, request, body).await;
         // Only this status makes a client log in. Once a request has run, its reply matters more.
