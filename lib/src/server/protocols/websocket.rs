@@ -178,8 +178,14 @@ impl Session {
                     Err(ended) => return ended,
                 },
             };
+            let is_paced = matches!(event, Event::Message(_)) && !self.context.is_peer;
             if let Err(ended) = self.handle(event).await {
                 return ended;
+            }
+            // The pause comes between messages, so that none is held without being counted.
+            if is_paced {
+                pace::yield_if_long().await;
+                pace::turn().await;
             }
             // Many large replies may be ready at once, so other tasks get a turn after each. Small replies do not
             // yield, because that would delay those behind them.
@@ -328,12 +334,10 @@ impl Session {
         self.state.on_request();
         self.context.arrived = Instant::now();
         self.set_quiet(false);
-        if !self.context.is_peer {
-            pace::turn().await;
-        }
         // These are the same bytes as `text`, in a form that the calls can keep parts of.
         let body = Bytes::from(message.clone().into_payload());
-        // A message without room is still parsed, so that each of its calls gets the error under its own id.
+        // A message without room is still parsed, so that each of its calls gets the error under its own id. No
+        // budget counts it, so this task must not wait while it holds it.
         let (body, refusal) = match self.state.count_body(self.context.is_peer, body.clone()) {
             Ok(counted) => (counted, None),
             Err(error) => (body, Some(error)),
@@ -345,7 +349,10 @@ impl Session {
             };
         }
         if self.is_stub() {
-            return self.start_all(&body, text, refusal.as_ref()).await;
+            return match refusal {
+                None => self.start_all(&body, text).await,
+                Some(refusal) => self.refuse_all(&body, text, &refusal),
+            };
         }
         // This starts the batch on a task of its own. `gathered` gets all its replies after the last call has ended.
         match batch::gather(&self.state, &body, self.context.clone(), refusal) {
@@ -406,6 +413,11 @@ impl Session {
             };
             return self.confirm(request, is_open);
         }
+        self.start_call(body, item, refusal)
+    }
+
+    /// The same for a request that is known to be a call.
+    fn start_call(&mut self, body: &Bytes, item: BatchItem<'_>, refusal: Option<&RpcError>) -> Result<(), Disconnect> {
         // This is the free function that batches use too. `Accepted` allows methods whose reply is a stream. It fails
         // only if the request is not valid JSON-RPC.
         match start(&self.state, body, item, &self.context, StreamReplies::Accepted, refusal) {

@@ -19,15 +19,22 @@ use crate::websocket::WAVE_CALLS_MIN;
 const STUB_CALLS_MAX: usize = 1_024;
 
 impl Session {
-    /// Starts the calls in a stub's batch. `body` and `text` are the same message. If `refusal` is set, the calls fail
-    /// with that error. Waits in between while the stub has too many replies left to read.
-    pub(super) async fn start_all(
-        &mut self,
-        body: &Bytes,
-        text: &str,
-        refusal: Option<&RpcError>,
-    ) -> Result<(), Disconnect> {
-        let items = match items(text, self.state.limits().batch_calls.max(STUB_CALLS_MAX)) {
+    /// Answers every request of a stub's batch with `refusal`, without waiting. `body` and `text` are the same message.
+    pub(super) fn refuse_all(&mut self, body: &Bytes, text: &str, refusal: &RpcError) -> Result<(), Disconnect> {
+        match items(text, self.batch_calls_max()) {
+            Ok(mut items) => items.try_for_each(|item| self.start_call(body, item, Some(refusal))),
+            Err(error) => self.refuse(error),
+        }
+    }
+
+    fn batch_calls_max(&self) -> usize {
+        self.state.limits().batch_calls.max(STUB_CALLS_MAX)
+    }
+
+    /// Starts the calls in a stub's batch. `body` and `text` are the same message. Waits in between while the stub has
+    /// too many replies left to read.
+    pub(super) async fn start_all(&mut self, body: &Bytes, text: &str) -> Result<(), Disconnect> {
+        let items = match items(text, self.batch_calls_max()) {
             Ok(items) => items,
             Err(error) => return self.refuse(error),
         };
@@ -39,7 +46,7 @@ impl Session {
         let mut turns = Turns::new(&self.state, &self.context);
         for item in items {
             turns.add(item.bytes());
-            self.start(body, item, refusal)?;
+            self.start(body, item, None)?;
             turns.add(std::mem::take(&mut self.reply_bytes));
             turns.end_if_due().await;
             if self.socket.unsent_bytes() >= UNREAD_BYTES_MAX {

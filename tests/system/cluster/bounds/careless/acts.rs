@@ -46,11 +46,13 @@ pub(super) enum Act {
     TinyFrames,
     /// WebSockets that send short batches of thousands of mistakes, and do not read the errors.
     JunkBatches,
+    /// WebSockets of stubs that send one batch of the largest size, all at once.
+    StubBatches,
     /// Cluster clients that each send a batch of commands with large replies.
     WaitingBatches,
 }
 
-pub(super) const ACTS: [Act; 14] = [
+pub(super) const ACTS: [Act; 15] = [
     Act::Shapes,
     Act::PaddedGzip,
     Act::LongAnswer,
@@ -64,6 +66,7 @@ pub(super) const ACTS: [Act; 14] = [
     Act::Bursts,
     Act::TinyFrames,
     Act::JunkBatches,
+    Act::StubBatches,
     Act::WaitingBatches,
 ];
 
@@ -94,6 +97,7 @@ impl Caller {
             Act::Bursts => self.send_bursts(&wire::many_requests()).await,
             Act::TinyFrames => self.send_bursts(&wire::tiny_frames()).await,
             Act::JunkBatches => self.send_junk_batches().await,
+            Act::StubBatches => self.send_stub_batches().await,
             Act::WaitingBatches => self.send_waiting_batches().await,
         }
     }
@@ -283,6 +287,26 @@ impl Caller {
         let answered = join_all(answers).await.into_iter().flatten();
         let (outcomes, _open): (Vec<_>, Vec<_>) = answered.unzip();
         require_refusal(&outcomes, "calls of batches")
+    }
+
+    /// Long batches take turns, so each waits with its message, whether or not that has found room.
+    async fn send_stub_batches(&self) -> Verdict {
+        const CALLS: usize = 1_000;
+        let request = self.service.good_call().request();
+        let padded = format!("{}{}}}", &request[..request.len() - 1], " ".repeat(BODY_BYTES / CALLS - request.len()));
+        let batch = format!("[{}]", vec![padded; CALLS].join(","));
+        let send = async |_| {
+            let mut socket = wire::announce_frame_with(self.node, wire::STUB_HEADER, batch.len()).await?;
+            socket.write_all(batch.as_bytes()).await?;
+            let text = wire::read_until(&mut socket, |text| text.contains('}')).await?;
+            std::io::Result::Ok((text, socket))
+        };
+        // The node closes those whose message has waited too long for room.
+        let answered = join_all((0..self.megabytes / 2).map(send)).await;
+        if answered.iter().flatten().any(|(text, _)| text.contains("result")) {
+            return Ok(());
+        }
+        Err(format!("no batch was served, and the last has ended as {:?}", answered.last()))
     }
 
     /// The commands run one after the other, so each batch has its first reply while it waits for its second.

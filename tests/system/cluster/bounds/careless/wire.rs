@@ -235,8 +235,18 @@ pub(super) async fn post(node: SocketAddr, path: &str, headers: &str, body: &[u8
 
 /// Opens a WebSocket, and sends the head of a text of `length` bytes. Its mask is zero, and so changes nothing.
 pub(super) async fn announce_frame(node: SocketAddr, length: usize) -> io::Result<TcpStream> {
-    let upgrade = "GET / HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: upgrade\r\nupgrade: websocket\r\n\
-                   sec-websocket-version: 13\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
+    announce_frame_with(node, "", length).await
+}
+
+/// What the WebSocket of a Rust client asks for.
+pub(super) const STUB_HEADER: &str = "sec-websocket-protocol: traitwire.stub\r\n";
+
+/// [`announce_frame`] with further `headers`.
+pub(super) async fn announce_frame_with(node: SocketAddr, headers: &str, length: usize) -> io::Result<TcpStream> {
+    let upgrade = format!(
+        "GET / HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: upgrade\r\nupgrade: websocket\r\n{headers}\
+         sec-websocket-version: 13\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
+    );
     let mut socket = connect(node).await?;
     socket.write_all(upgrade.as_bytes()).await?;
     read_until(&mut socket, |text| text.ends_with("\r\n\r\n")).await?;
