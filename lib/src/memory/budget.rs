@@ -166,6 +166,12 @@ impl Budget {
         self.check_each(|budget| budget.check(budget.used() <= budget.limit))
     }
 
+    /// As [`Budget::check_not_exceeded`], but during a shortage the limit is that of small reservations.
+    pub(crate) fn check_room_for_unchecked(&self) -> Result<(), NoRoom> {
+        self.check_not_exceeded()?;
+        self.check_each(|budget| budget.check_shortage(budget.used(), SHORTAGE_PART_FOR_SMALL))
+    }
+
     /// Checks this budget, and then those that it is a share of.
     fn check_each(&self, check: impl Fn(&Self) -> Result<(), NoRoom>) -> Result<(), NoRoom> {
         successors(Some(self), |budget| budget.whole.as_deref()).try_for_each(check)
@@ -363,6 +369,18 @@ mod tests {
         let small: Vec<_> = std::iter::from_fn(|| budget.reserve(SMALL_BYTES).ok()).collect();
         let tiny: Vec<_> = std::iter::from_fn(|| budget.reserve(TINY_BYTES).ok()).collect();
         assert_eq!((small.len(), tiny.len()), (5, 176));
+    }
+
+    #[test]
+    fn a_shortage_leaves_a_quarter_to_unchecked_reservations() {
+        let [short, ample]: [Shortage; 2] = [|| true, || false];
+        for (shortage, used, has_room) in
+            [(short, 25, true), (short, 26, false), (ample, 100, true), (ample, 101, false)]
+        {
+            let budget = Budget::shrinking(Holding::Replies, 100, Some(shortage));
+            let _errors = budget.reserve_unchecked(used);
+            assert_eq!(budget.check_room_for_unchecked().is_ok(), has_room, "{used}");
+        }
     }
 
     #[test]

@@ -82,7 +82,7 @@ impl ServerState {
     /// Refuses a batch as a whole while the unread replies exceed their limit. Small errors are sent even then, so the
     /// refusals of thousands of single calls would add to the excess.
     pub(in crate::server) fn check_room_for_batch(&self) -> RpcResult<()> {
-        let Err(no_room) = self.unread_replies().check_not_exceeded() else { return Ok(()) };
+        let Err(no_room) = self.unread_replies().check_room_for_unchecked() else { return Ok(()) };
         self.shared.connections.close_most_stalled();
         Err(no_room.into())
     }

@@ -19,8 +19,12 @@ use crate::websocket::WAVE_CALLS_MIN;
 const STUB_CALLS_MAX: usize = 1_024;
 
 impl Session {
-    /// Answers every request of a stub's batch with `refusal`, without waiting. `body` and `text` are the same message.
+    /// Answers every request of a stub's batch with `refusal`, without waiting. If there is no room for those errors
+    /// either, one error refuses the whole message. `body` and `text` are the same message.
     pub(super) fn refuse_all(&mut self, body: &Bytes, text: &str, refusal: &RpcError) -> Result<(), Disconnect> {
+        if let Err(error) = self.state.check_room_for_batch() {
+            return self.refuse(error.not_executed().into());
+        }
         match items(text, self.batch_calls_max()) {
             Ok(mut items) => items.try_for_each(|item| self.start_call(body, item, Some(refusal))),
             Err(error) => self.refuse(error),
@@ -49,7 +53,7 @@ impl Session {
             self.start(body, item, None)?;
             turns.add(std::mem::take(&mut self.reply_bytes));
             turns.end_if_due().await;
-            if self.socket.unsent_bytes() >= UNREAD_BYTES_MAX {
+            if self.must_wait_for_caller() {
                 turns.release_permit();
                 self.until_sent().await?;
             }
@@ -65,6 +69,13 @@ impl Session {
             }
         }
         Ok(())
+    }
+
+    /// Whether the stub must read its replies before more calls start. Small errors are sent even without room, so
+    /// while the unread replies of all callers exceed their limit, a connection adds to them only what its socket takes.
+    fn must_wait_for_caller(&self) -> bool {
+        let unsent_bytes = self.socket.unsent_bytes();
+        unsent_bytes >= UNREAD_BYTES_MAX || (unsent_bytes > 0 && self.state.check_room_for_batch().is_err())
     }
 
     /// Waits until the caller has read what was sent. Calls that are under way go on meanwhile.
