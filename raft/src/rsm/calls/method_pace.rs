@@ -106,8 +106,8 @@ impl SlowMethod {
         self.pace.lock().paused_until(now)
     }
 
-    /// Waits for the calls that have come earlier, and for the end of the pause. The next call waits until the result is
-    /// dropped, which must not be before this run is noted. Fails when the caller's time is over.
+    /// Waits for the calls that have come earlier, and for the end of the pause. The next call waits until the result
+    /// is dropped, which must not be before this run is noted. Fails when the caller's time is over.
     pub(super) async fn wait_for_turn(&self) -> Result<Option<OwnedMutexGuard<()>>, ReplyErr> {
         let turn = timeout_at(commit_deadline(0), self.pass_queue()).await;
         turn.map_err(|_| not_submitted("too many slow calls of this method wait: try again later"))

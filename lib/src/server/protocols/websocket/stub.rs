@@ -72,7 +72,7 @@ impl Session {
     }
 
     /// Whether the stub must read its replies before more calls start. Small errors are sent even without room, so
-    /// while the unread replies of all callers exceed their limit, a connection adds to them only what its socket takes.
+    /// while the unread replies of all callers exceed their limit, a connection adds only what its socket takes.
     fn must_wait_for_caller(&self) -> bool {
         let unsent_bytes = self.socket.unsent_bytes();
         unsent_bytes >= UNREAD_BYTES_MAX || (unsent_bytes > 0 && self.state.check_room_for_batch().is_err())
