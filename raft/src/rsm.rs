@@ -67,7 +67,6 @@ use self::apply::replay::{new_row_store, open_base};
 use self::apply::transfers::Transfers;
 use self::apply::{Applier, Start, StopRequest};
 use self::calls::admission::Admission;
-use self::calls::method_pace::SlowMethods;
 use self::calls::rows::SlowQueries;
 use self::large::LargeAnswers;
 use self::leader::LeaderTasks;
@@ -163,8 +162,6 @@ pub(crate) struct DynRsm {
     admission: Admission,
     large: LargeAnswers,
     slow_queries: SlowQueries,
-    slow_methods: SlowMethods,
-    slow_checks: SlowMethods,
     /// Held while a page of rows is read for an operator.
     inspections: Arc<tokio::sync::Mutex<()>>,
     /// The secret from which this node derives the names of new sessions.
@@ -256,8 +253,6 @@ impl DynRsm {
             admission,
             large: LargeAnswers::default(),
             slow_queries: SlowQueries::default(),
-            slow_methods: SlowMethods::default(),
-            slow_checks: SlowMethods::default(),
             inspections: Arc::default(),
             session_secret: (fastrand::u64(..), fastrand::u64(..)),
             stops,

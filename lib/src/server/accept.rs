@@ -9,15 +9,12 @@ use super::connection::serve_connection;
 use super::sockets::descriptors;
 use super::sockets::listener::{ConnectionInfo, Listener};
 use super::sockets::pool::Pool;
+use super::sockets::refusals::{ALL_IN_USE, log_refused};
 use super::sockets::socket::Socket;
 use super::state::ServerState;
-use crate::log::LogThrottle;
 
 /// How long the server waits before it accepts again if it can neither accept a connection nor close one.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-
-/// How often refused connections are logged. A flood of connections must not become a flood of log lines.
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// While the process is short of memory, idle and stalled connections make room from this part of their limit on.
 const SHORTAGE_PART: usize = 2;
@@ -25,9 +22,6 @@ const SHORTAGE_PART: usize = 2;
 /// The connections that a full server still accepts for its peers. They take at most this part of its descriptors.
 const PEER_RESERVE: usize = 32;
 const PEER_RESERVE_PART: usize = 16;
-
-/// Why a full server refuses a connection, in its log.
-pub(super) const ALL_IN_USE: &str = "all connections are in use";
 
 /// Accepts connections, and serves each in a task of its own. Never returns.
 ///
@@ -95,13 +89,6 @@ async fn accept<L: Listener>(listener: &L, state: &ServerState) -> io::Result<(L
     let (socket, info) = listener.accept().await?;
     state.check_address(info.local_address).map_err(io::Error::other)?;
     Ok((socket, info))
-}
-
-pub(super) fn log_refused(why: &str) {
-    static THROTTLE: LogThrottle = LogThrottle::new(LOG_INTERVAL);
-    if let Some(suppressed) = THROTTLE.permit() {
-        tracing::warn!(suppressed, "cannot accept a connection: {why}");
-    }
 }
 
 /// Whether the process or the system has no file descriptors left.

@@ -5,5 +5,6 @@ pub(crate) mod descriptors;
 mod flush;
 pub(super) mod listener;
 pub(super) mod pool;
+pub(super) mod refusals;
 pub(super) mod socket;
 pub(super) mod table;

@@ -7,7 +7,7 @@ mod dedup;
 pub(super) mod freeze;
 mod guard;
 pub(super) mod limits;
-pub(super) mod method_pace;
+mod method_pace;
 mod pause;
 mod queries;
 mod reads;

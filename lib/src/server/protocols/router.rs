@@ -29,13 +29,13 @@ use crate::error::{Code, RpcError, RpcResult};
 use crate::headers::find_header;
 use crate::jsonrpc::{self, ErrorObject, is_array};
 use crate::log::Excerpt;
-use crate::server::accept::{ALL_IN_USE, log_refused};
 use crate::server::admission::access;
 use crate::server::admission::content;
 use crate::server::admission::source::RequestSource;
 use crate::server::response::{
     Rejection, add_headers, add_headers_and_trailers, error_json, json, set_connection_close,
 };
+use crate::server::sockets::refusals::{ALL_IN_USE, log_refused};
 use crate::server::state::ServerState;
 use crate::stream::StreamSlot;
 

@@ -57,7 +57,7 @@ impl Pace {
 
 /// The methods that have had slow calls.
 #[derive(Default)]
-pub(in crate::rsm) struct SlowMethods {
+pub(super) struct SlowMethods {
     /// By the hash of the name, which a caller may have made up.
     methods: Mutex<BTreeMap<u64, Arc<SlowMethod>>>,
     /// If this is false, none of them pauses. It changes only under the lock of `methods`.
@@ -143,13 +143,13 @@ impl DynRsm {
         keeps_order: impl FnOnce() -> bool,
         check: impl FnOnce() -> T,
     ) -> Result<T, ReplyErr> {
-        let _first_in_queue = match self.slow_checks.paused(|| Some(method)) {
+        let _first_in_queue = match self.slow_queries.checks.paused(|| Some(method)) {
             Some(paused) if !keeps_order() => Box::pin(paused.wait_for_turn()).await?,
             Some(_) | None => None,
         };
         let began = Instant::now();
         let checked = check();
-        self.slow_checks.note_run(|| Some(method), began, Instant::now());
+        self.slow_queries.checks.note_run(|| Some(method), began, Instant::now());
         Ok(checked)
     }
 }

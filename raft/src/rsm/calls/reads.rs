@@ -66,7 +66,7 @@ impl DynRsm {
             let is_batch_over =
                 outcomes.len() >= ready_count || bytes >= BATCH_REPLY_BYTES || began.elapsed() >= BATCH_TIME;
             // `expects` says whether the last answer to this query was large.
-            let must_wait = self.large.expects(&query) || self.slow_methods.paused(|| query.method()).is_some();
+            let must_wait = self.large.expects(&query) || self.slow_queries.methods.paused(|| query.method()).is_some();
             let outcome = if is_batch_over || must_wait {
                 BatchOutcome::Omitted
             } else {
@@ -110,7 +110,7 @@ impl DynRsm {
     ) -> Result<Result<RpcResult<String>, E>, ReplyErr> {
         let method = || query.method();
         let mut first_in_queue = None;
-        if let Some(paused) = self.slow_methods.paused(method) {
+        if let Some(paused) = self.slow_queries.methods.paused(method) {
             first_in_queue = Box::pin(paused.wait_for_turn()).await?;
         }
         // A size is expected only if the last answer was large. The permit comes before the read, so that only a few
@@ -137,7 +137,7 @@ impl DynRsm {
                 Some(turn) => self.run_in_turn(turn, query, read),
                 None => read(),
             };
-            self.slow_methods.note_run(method, began, Instant::now());
+            self.slow_queries.methods.note_run(method, began, Instant::now());
             drop(first_in_queue);
             result
         };

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use traitwire::Bytes;
 use traitwire::sync::Mutex;
 
-use super::method_pace::Pace;
+use super::method_pace::{Pace, SlowMethods};
 use crate::access::caller_name;
 use crate::rows::read_ahead::{Call, Plan, Priority, ROWS_MAX, ReadAhead};
 use crate::rsm::{DynRsm, WAIT_MAX, deadline, not_submitted};
@@ -43,16 +43,24 @@ impl Query for (&str, &Bytes) {
     }
 }
 
-/// What the queries of a node share while reads are slow.
+/// What the queries of a node share while they or their reads are slow.
 pub(in crate::rsm) struct SlowQueries {
     /// Bounds the rows that are read ahead for them.
     room: Arc<Semaphore>,
     pace: Mutex<Pace>,
+    pub(super) methods: SlowMethods,
+    /// The methods whose arguments are slow to check. Commands are among them.
+    pub(super) checks: SlowMethods,
 }
 
 impl Default for SlowQueries {
     fn default() -> Self {
-        Self { room: Arc::new(Semaphore::new(ROWS_MAX)), pace: Mutex::default() }
+        Self {
+            room: Arc::new(Semaphore::new(ROWS_MAX)),
+            pace: Mutex::default(),
+            methods: SlowMethods::default(),
+            checks: SlowMethods::default(),
+        }
     }
 }
 
