@@ -36,7 +36,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 thread_local! {
     static WORKED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
-    /// When the poll of [`run`] began that is under way.
+    /// When the outermost counted work began that is under way, which is usually a poll of [`run`].
     static POLL_BEGAN: Cell<Option<Instant>> = const { Cell::new(None) };
     /// A task that ends once the others have had their rounds, and when it was spawned.
     static OTHERS: RefCell<Option<(JoinHandle<()>, Instant)>> = const { RefCell::new(None) };
@@ -100,10 +100,8 @@ pub(super) fn turn() -> impl Future<Output = ()> {
 /// twice, which only shortens the turn.
 #[inline]
 pub(super) fn count<T>(work: impl FnOnce() -> T) -> T {
-    let began = Instant::now();
-    let result = work();
-    add(Instant::now() - began);
-    result
+    let _counted = CountedWork::begin();
+    work()
 }
 
 /// Counts work that has been timed already.
@@ -120,27 +118,28 @@ pub(super) fn run<F: Future>(is_peer: impl Fn() -> bool, mut future: Pin<&mut F>
             return future.as_mut().poll(context);
         }
         ready!(poll_turn(context));
-        let _counted = CountedPoll::begin();
-        future.as_mut().poll(context)
+        count(|| future.as_mut().poll(context))
     })
 }
 
-/// A poll of [`run`]. Its time counts when it ends, also by a panic.
-struct CountedPoll {
+/// The work of one [`count`]. Its time counts when it ends, also by a panic.
+struct CountedWork {
     began: Instant,
-    /// The beginning of a poll around this one.
+    /// The beginning of the counted work around this one.
     outer: Option<Instant>,
 }
 
-impl CountedPoll {
+impl CountedWork {
     #[inline]
     fn begin() -> Self {
         let began = Instant::now();
-        Self { began, outer: POLL_BEGAN.replace(Some(began)) }
+        let outer = POLL_BEGAN.get();
+        POLL_BEGAN.set(outer.or(Some(began)));
+        Self { began, outer }
     }
 }
 
-impl Drop for CountedPoll {
+impl Drop for CountedWork {
     #[inline]
     fn drop(&mut self) {
         POLL_BEGAN.set(self.outer);
