@@ -53,7 +53,7 @@ impl Session {
             self.start(body, item, None)?;
             turns.add(std::mem::take(&mut self.reply_bytes));
             turns.end_if_due().await;
-            if self.must_wait_for_caller() {
+            if !self.make_room_for_replies() {
                 turns.release_permit();
                 self.until_sent().await?;
             }
@@ -71,11 +71,12 @@ impl Session {
         Ok(())
     }
 
-    /// Whether the stub must read its replies before more calls start. Small errors are sent even without room, so
-    /// while the unread replies of all callers exceed their limit, a connection adds only what its socket takes.
-    fn must_wait_for_caller(&self) -> bool {
+    /// Returns `false` if the stub must read its replies before more calls start. Small errors are sent even without
+    /// room, so while the unread replies of all callers exceed their limit, a connection adds only what its socket
+    /// takes, and the most stalled one is closed.
+    fn make_room_for_replies(&self) -> bool {
         let unsent_bytes = self.socket.unsent_bytes();
-        unsent_bytes >= UNREAD_BYTES_MAX || (unsent_bytes > 0 && self.state.check_room_for_batch().is_err())
+        unsent_bytes == 0 || (unsent_bytes < UNREAD_BYTES_MAX && self.state.check_room_for_batch().is_ok())
     }
 
     /// Waits until the caller has read what was sent. Calls that are under way go on meanwhile.
