@@ -242,7 +242,7 @@ impl Server for ReplicaService {
             // The commands of a batch or a WebSocket enter the log in the order of their arrival.
             let keeps_order =
                 || !method.is_read_only() && CallContext::current().is_some_and(|call| call.shares_headers());
-            Box::pin(self.rsm.check_in_turn(method.name, keeps_order, || methods.checked(method, args))).await??
+            self.rsm.check_in_turn(method.name, keeps_order, || methods.checked(method, args)).await??
         };
         if method.is_stream() {
             return Box::pin(follow(Arc::new(self.clone()), methods, method, &args)).await;
