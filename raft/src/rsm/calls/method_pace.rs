@@ -14,6 +14,7 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use traitwire::sync::Mutex;
 
+use super::rows::SlowQueries;
 use crate::rsm::{DynRsm, commit_deadline, hash_of, not_submitted};
 use crate::services::rsm::ReplyErr;
 
@@ -87,6 +88,15 @@ impl SlowMethods {
         }
     }
 
+    /// Lets the method pause until `end` too, if it has had slow calls.
+    fn join_pause(&self, method: &str, end: Instant) {
+        let methods = self.methods.lock();
+        let Some(slow) = methods.get(&hash_of(method)) else { return };
+        let mut pace = slow.pace.lock();
+        pace.pause_end = pace.pause_end.max(Some(end));
+        self.may_pause.store(true, Ordering::Relaxed);
+    }
+
     /// The method of a call, if that must wait.
     #[inline]
     pub(super) fn paused<'a>(&self, method: impl FnOnce() -> Option<&'a str>) -> Option<Arc<SlowMethod>> {
@@ -131,6 +141,22 @@ impl SlowMethod {
 
     fn is_stuck(&self, now: Instant) -> bool {
         self.pace.lock().pause_end.is_none_or(|end| now >= end + STUCK_TIME)
+    }
+}
+
+impl SlowQueries {
+    /// Notes that a query has just run. The slow checks of its method pause with it. Otherwise a caller's checks and
+    /// queries would each run in the pause of the other, and leave no time for anything else.
+    #[inline]
+    pub(super) fn note_query<'a>(&self, method: impl Fn() -> Option<&'a str>, began: Instant, ended: Instant) {
+        self.methods.note_run(&method, began, ended);
+        if ended - began >= SLOW_TIME
+            && let Some(method) = method()
+            && let Some(paused) = self.methods.paused(|| Some(method))
+            && let Some(end) = paused.paused_until(ended)
+        {
+            self.checks.join_pause(method, end);
+        }
     }
 }
 
@@ -199,6 +225,19 @@ mod tests {
         };
         let starts = join_all((0..20).map(|_| list())).await;
         assert_eq!(starts, Vec::from_iter((0..20).map(|earlier| earlier * QUERY_TIME / PAUSE_PART)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_slow_checks_pause_with_the_queries_of_their_method() {
+        let slow = SlowQueries::default();
+        let now = Instant::now();
+        slow.checks.note_run(|| Some("list"), now - 2 * QUERY_TIME, now - QUERY_TIME);
+        assert!(slow.checks.paused(|| Some("list")).is_none());
+        for (method, expected) in [("list", Some(now + QUERY_TIME / PAUSE_PART)), ("count", None)] {
+            slow.note_query(|| Some(method), now - QUERY_TIME, now);
+            let paused = slow.checks.paused(|| Some(method));
+            assert_eq!(paused.and_then(|checks| checks.paused_until(now)), expected, "{method}");
+        }
     }
 
     #[tokio::test(start_paused = true)]
