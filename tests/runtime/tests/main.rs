@@ -24,6 +24,7 @@ mod schema_fit_test;
 mod spread_test;
 mod start_test;
 mod stream_test;
+mod stub_batches_test;
 mod tls_test;
 mod turns_test;
 mod websocket_test;
