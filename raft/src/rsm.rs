@@ -125,7 +125,7 @@ pub use machine::version::MACHINERY;
 pub use machine::{cbor::Survey, parts::PartType, parts::Tree};
 #[doc(hidden)]
 pub use memory::is_short_of_memory;
-pub(crate) use memory::{HeldAtFreeze, memory_limit};
+pub(crate) use memory::{HeldAtFreeze, memory_limit, physical_memory_limit};
 pub(crate) use space::shares::{backups_max, server_limits};
 #[cfg(feature = "cli")]
 pub(crate) use state::dyn_machine::CheckedSnapshot;

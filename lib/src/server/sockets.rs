@@ -5,6 +5,7 @@ pub(crate) mod descriptors;
 mod flush;
 pub(super) mod listener;
 pub(super) mod pool;
+pub(super) mod receive_buffer;
 pub(super) mod refusals;
 pub(super) mod socket;
 pub(super) mod table;

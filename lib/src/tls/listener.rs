@@ -113,6 +113,10 @@ impl<L: Listener> Listener for TlsListener<L> {
         L::register_here(connection.socket())
     }
 
+    fn limit_receive_buffer(connection: &mut Self::Connection, bytes: usize) -> io::Result<()> {
+        L::limit_receive_buffer(connection.socket(), bytes)
+    }
+
     /// Accepts sockets and starts their handshakes, until any handshake succeeds, and returns that connection. The
     /// others continue in the background. Fails only if the inner listener does.
     async fn accept(&self) -> io::Result<Accepted<L::Connection>> {

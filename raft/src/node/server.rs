@@ -11,7 +11,7 @@ use traitwire_raft_client::replicated::cluster_header;
 use super::{DynNode, metrics, service};
 use crate::access::exposure::Protection;
 use crate::access::permissions::known_caller;
-use crate::rsm::{is_short_of_memory, memory_limit, server_limits};
+use crate::rsm::{is_short_of_memory, memory_limit, physical_memory_limit, server_limits};
 use crate::{Caller, RequireCaller};
 
 /// A disk that takes this long for one batch hangs: `/livez` fails.
@@ -33,8 +33,9 @@ impl DynNode {
             let node = self.clone();
             move || method(&node)
         };
-        let mut server =
-            HttpServer::new(services).limits(server_limits(memory_limit())).shrink_while(is_short_of_memory);
+        let mut server = HttpServer::new(services)
+            .limits(server_limits(memory_limit(), physical_memory_limit()))
+            .shrink_while(is_short_of_memory);
         let profile = self.rsm.raft().profile();
         let protection = Protection::new(profile.http.as_ref(), profile.is_insecure);
         server = server.check_address(move |address| {

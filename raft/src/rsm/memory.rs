@@ -43,6 +43,11 @@ pub(crate) fn memory_limit() -> Option<u64> {
     if platform::is_simulated() { None } else { *LIMIT }
 }
 
+/// The same without `ulimit`, which does not count what the system holds for the process, such as its sockets.
+pub(crate) fn physical_memory_limit() -> Option<u64> {
+    if platform::is_simulated() { None } else { read_physical_limit() }
+}
+
 /// Whether so little memory is left that the calls in flight could use it up, if each took its whole share.
 pub fn is_short_of_memory() -> bool {
     thread_local! {
@@ -101,12 +106,16 @@ pub(super) fn flexible_bytes(memory: Option<u64>) -> Option<u64> {
 }
 
 fn read_memory_limit() -> Option<u64> {
-    let machine = number_after(&read("/proc/meminfo"), "MemTotal:").map(|kib| kib << 10);
     let limits = read("/proc/self/limits");
     let data = number_after(&limits, "Max data size").map(usable_under_ulimit);
     let address_space = number_after(&limits, "Max address space").map(usable_under_ulimit);
+    [read_physical_limit(), data, address_space].into_iter().flatten().min()
+}
+
+fn read_physical_limit() -> Option<u64> {
+    let machine = number_after(&read("/proc/meminfo"), "MemTotal:").map(|kib| kib << 10);
     let groups = group_limit(Path::new("/sys/fs/cgroup"), &read("/proc/self/cgroup"));
-    [machine, data, address_space, groups].into_iter().flatten().min()
+    [machine, groups].into_iter().flatten().min()
 }
 
 fn usable_under_ulimit(limit: u64) -> u64 {

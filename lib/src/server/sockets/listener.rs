@@ -7,6 +7,8 @@ use std::os::fd::AsFd as _;
 
 use axum::extract::ConnectInfo;
 use http::Extensions;
+#[cfg(target_os = "linux")]
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -71,6 +73,21 @@ pub trait Listener: Send + Sync {
         let _ = connection;
         Ok(())
     }
+
+    /// Limits what the system holds of a connection's input, which counts toward the memory of a container. By default
+    /// this does so for a `TcpStream` on Linux. A listener that wraps the connections of another passes it on.
+    ///
+    /// # Errors
+    /// If the system refuses the size.
+    fn limit_receive_buffer(connection: &mut Self::Connection, bytes: usize) -> io::Result<()> {
+        #[cfg(target_os = "linux")]
+        if let Some(socket) = <dyn std::any::Any>::downcast_ref::<TcpStream>(connection) {
+            // Linux doubles the size, for its bookkeeping.
+            return SockRef::from(socket).set_recv_buffer_size(bytes / 2);
+        }
+        let _ = (connection, bytes);
+        Ok(())
+    }
 }
 
 /// What a [`Listener`] knows about a connection.
@@ -115,7 +132,7 @@ impl Listener for TcpListener {
         }
         // Without this limit, the system would buffer megabytes for each caller that has stopped reading.
         #[cfg(target_os = "linux")]
-        if let Err(error) = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX) {
+        if let Err(error) = SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX) {
             tracing::debug!(%error, "cannot set TCP_NOTSENT_LOWAT");
         }
         let local_address = socket.local_addr().ok().map(|address| address.ip());

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
+use super::receive_buffer::PendingSize;
 use super::table::Connection;
 
 /// How many bytes a caller must read within the time for a write. A few bytes now and then do not count as progress.
@@ -37,6 +38,7 @@ pub(in crate::server) struct Socket<S> {
     /// What was read to learn the protocol, and is read again.
     read_ahead: Vec<u8>,
     register_here: fn(&mut S) -> io::Result<()>,
+    receive_buffer: Option<PendingSize<S>>,
 }
 
 struct Stall {
@@ -55,12 +57,17 @@ impl<S> Socket<S> {
             linger: None,
             read_ahead: Vec::new(),
             register_here: |_| Ok(()),
+            receive_buffer: None,
         }
     }
 
     /// Sets how the socket follows its task to another runtime.
     pub(in crate::server) fn movable(self, register_here: fn(&mut S) -> io::Result<()>) -> Self {
         Self { register_here, ..self }
+    }
+
+    pub(in crate::server) fn with_receive_buffer(self, receive_buffer: Option<PendingSize<S>>) -> Self {
+        Self { receive_buffer, ..self }
     }
 
     /// Registers the socket with the runtime to which its task has moved.
@@ -129,7 +136,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
             self.follow_task(context);
         }
         if self.read_ahead.is_empty() {
-            return Pin::new(&mut self.socket).poll_read(context, buffer);
+            return self.poll_read_socket(context, buffer);
         }
         let count = self.read_ahead.len().min(buffer.remaining());
         let rest = self.read_ahead.split_off(count);
@@ -140,6 +147,21 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
 }
 
 impl<S: AsyncRead + Unpin> Socket<S> {
+    /// Reads, and limits the receive buffer before it would grow. That of a peer may grow, since it can be far away.
+    fn poll_read_socket(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let room = buffer.remaining();
+        if let Some(size) = self.receive_buffer.take_if(|size| size.is_due_before(room))
+            && !self.connection.is_peer()
+        {
+            size.apply(&mut self.socket);
+        }
+        let read = Pin::new(&mut self.socket).poll_read(context, buffer);
+        if let Some(size) = &mut self.receive_buffer {
+            size.note_read(room - buffer.remaining());
+        }
+        read
+    }
+
     /// Waits until it is clear whether the caller begins with `prefix`. No byte is used up.
     pub(in crate::server) async fn begins_with(&mut self, prefix: &[u8]) -> io::Result<bool> {
         use tokio::io::AsyncReadExt;

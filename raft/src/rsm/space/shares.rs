@@ -50,6 +50,9 @@ const MEMORY_PER_STREAM: u64 = 256 << 10;
 /// and twice as much with TLS. All of them must fit beside a full state and the budgets.
 const MEMORY_PER_CONNECTION: u64 = 384 << 10;
 
+/// The same where the buffers of its socket count too. Those hold about 230 KiB if a caller sends and does not read.
+const PHYSICAL_MEMORY_PER_CONNECTION: u64 = 768 << 10;
+
 /// From this size on, a node serves a second backup at once. Each keeps the changed rows from its beginning in memory,
 /// and a few more rows while it reads and checks them.
 const MEMORY_FOR_TWO_BACKUPS: u64 = 1 << 30;
@@ -89,9 +92,11 @@ pub(in crate::rsm) fn uncommitted_bytes(usual: usize, memory: Option<u64>) -> us
     usual.min(divided(memory, COMMANDS_PART))
 }
 
-/// The limits of a node's server: the usual ones, as far as they fit into its memory.
-pub(crate) fn server_limits(memory: Option<u64>) -> Limits {
+/// The limits of a node's server: the usual ones, as far as they fit into its memory. `physical` is that without
+/// `ulimit`.
+pub(crate) fn server_limits(memory: Option<u64>, physical: Option<u64>) -> Limits {
     let usual = Limits::default();
+    let connections = divided(memory, MEMORY_PER_CONNECTION).min(divided(physical, PHYSICAL_MEMORY_PER_CONNECTION));
     let flexible = flexible_bytes(memory);
     let peer_body_bytes = divided(memory, COMMANDS_PART).max(PEER_BODY_BYTES_MIN);
     Limits::default()
@@ -105,7 +110,7 @@ pub(crate) fn server_limits(memory: Option<u64>) -> Limits {
         .concurrent_calls(usual.concurrent_calls.min(divided(memory, MEMORY_PER_CALL)))
         .streams(usual.streams.min(divided(memory, MEMORY_PER_STREAM)))
         .connection_bytes(usual.connection_bytes.min(divided(memory, CONNECTIONS_PART)))
-        .connections(usual.connections.min(divided(memory, MEMORY_PER_CONNECTION)))
+        .connections(usual.connections.min(connections))
 }
 
 /// How many backups a node serves at once.
@@ -144,13 +149,13 @@ mod tests {
         // Bodies, those of peers, unread replies, requests of HTTP/2, uncommitted entries, decoded arguments, streams,
         // connections.
         for (memory_mib, expected_mib, streams, connections, calls) in [
-            (Some(192), [12, 16, 21, 10, 12, 8, 16, 16], 768, 512, 6_144),
-            (Some(512), [32, 32, 64, 32, 32, 21, 42, 42], 2_048, 1_365, 16_384),
+            (Some(192), [12, 16, 21, 10, 12, 8, 16, 16], 768, 256, 6_144),
+            (Some(512), [32, 32, 64, 32, 32, 21, 42, 42], 2_048, 682, 16_384),
             (Some(4_096), [64, 32, 96, 96, 64, 128, 128, 256], 4_096, 4_608, 16_384),
             (None, [64, 32, 96, 96, 64, 128, 128, 256], 4_096, 4_608, 16_384),
         ] {
             let memory = memory_mib.map(|mib| mib * MIB);
-            let it = server_limits(memory);
+            let it = server_limits(memory, memory);
             let uncommitted = uncommitted_bytes(64 << 20, memory);
             let bytes = [
                 it.total_body_bytes,
@@ -166,11 +171,12 @@ mod tests {
             assert_eq!((it.streams, it.connections), (streams, connections), "{memory_mib:?}");
             assert_eq!(it.concurrent_calls, calls, "{memory_mib:?}");
         }
+        assert_eq!(server_limits(Some(192 * MIB), Some(4_096 * MIB)).connections, 512, "`ulimit` counts no sockets");
     }
 
     #[test]
     fn a_small_node_sends_shorter_replies() {
-        let mebibytes = [256, 512, 1_536].map(|mib| server_limits(Some(mib * MIB)).single_reply_bytes >> 20);
+        let mebibytes = [256, 512, 1_536].map(|mib| server_limits(Some(mib * MIB), None).single_reply_bytes >> 20);
         assert_eq!(mebibytes, [20, 21, 64]);
     }
 
