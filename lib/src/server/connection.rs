@@ -113,7 +113,7 @@ pub(super) async fn serve_connection<S>(
         }
     };
     // Even what is only read and refused takes time, so the whole task is paced.
-    pace::run(|| connection.is_peer(), pin!(serving)).await;
+    pace::run(|| connection.is_peer(), &connection.weight, pin!(serving)).await;
 }
 
 /// Whether the connection begins with the preface of HTTP/2. The bytes stay available to the protocol. Returns `None`

@@ -8,11 +8,15 @@
 //! Each task that works for callers is paced as a whole, by [`run`]. Loops that do much in one poll also ask by
 //! themselves, and those that serve one request after another call [`yield_if_long`] before each.
 //!
+//! A pause ends at any place in the queue of tasks, so those that take long would keep taking the next turn. They
+//! therefore [give way](Standing) to the others.
+//!
 //! A runtime with several threads needs none of this, since its tasks can move.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -34,7 +38,12 @@ const ROUNDS: usize = 4;
 /// The runtime that should end a pause may no longer be driven, while another one uses its thread.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
+/// A caller is *heavy* after a poll that has taken this long, until its tasks have had [`LIGHT_POLLS`] shorter ones.
+const HEAVY_POLL: Duration = Duration::from_millis(4);
+const LIGHT_POLLS: u8 = 64;
+
 thread_local! {
+    static TURN_NUMBER: Cell<u64> = const { Cell::new(0) };
     static WORKED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
     /// When the outermost counted work began that is under way, which is usually a poll of [`run`].
     static POLL_BEGAN: Cell<Option<Instant>> = const { Cell::new(None) };
@@ -67,6 +76,7 @@ fn begin_turn_if_due() -> bool {
         if is_due {
             *others = None;
             WORKED.set(Duration::ZERO);
+            TURN_NUMBER.set(TURN_NUMBER.get() + 1);
         }
         is_due
     })
@@ -112,14 +122,72 @@ pub fn add(work: Duration) {
 
 /// Runs `future` as counted work, which pauses with its thread. The work for a peer is exempt: the pauses are for it.
 #[inline]
-pub(super) fn run<F: Future>(is_peer: impl Fn() -> bool, mut future: Pin<&mut F>) -> impl Future<Output = F::Output> {
+pub(super) fn run<F: Future>(
+    is_peer: impl Fn() -> bool,
+    weight: &Weight,
+    mut future: Pin<&mut F>,
+) -> impl Future<Output = F::Output> {
+    let mut standing = Standing::default();
     poll_fn(move |context| {
         if is_peer() {
             return future.as_mut().poll(context);
         }
         ready!(poll_turn(context));
-        count(|| future.as_mut().poll(context))
+        let turn = TURN_NUMBER.get();
+        if weight.is_heavy() && standing.gives_way_in(turn) {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        let before = WORKED.get();
+        let polled = count(|| future.as_mut().poll(context));
+        let was_heavy = WORKED.get() >= before + HEAVY_POLL;
+        weight.note_poll(was_heavy);
+        if was_heavy {
+            standing = Standing::after_heavy_poll(turn);
+        }
+        polled
     })
+}
+
+/// Whether a caller is heavy. The tasks of a connection share this, because one change can wake a thousand of them, and
+/// each would show only in its own turn that it takes long.
+#[derive(Default)]
+pub(super) struct Weight {
+    /// This is only a hint, so a lost update does no harm.
+    light_polls_left: AtomicU8,
+}
+
+impl Weight {
+    #[inline]
+    fn is_heavy(&self) -> bool {
+        self.light_polls_left.load(Ordering::Relaxed) > 0
+    }
+
+    #[inline]
+    fn note_poll(&self, was_heavy: bool) {
+        let left = self.light_polls_left.load(Ordering::Relaxed);
+        self.light_polls_left.store(if was_heavy { LIGHT_POLLS } else { left.saturating_sub(1) }, Ordering::Relaxed);
+    }
+}
+
+/// Whether a task of a heavy caller goes behind all other ready ones when a turn begins.
+#[derive(Default)]
+struct Standing {
+    last_heavy_turn: u64,
+    last_asked_turn: u64,
+}
+
+impl Standing {
+    fn after_heavy_poll(turn: u64) -> Self {
+        Self { last_heavy_turn: turn, last_asked_turn: turn }
+    }
+
+    /// Returns `true` at most once in a turn. All give way only in every second turn, so that light callers cannot
+    /// starve them. In the others, those do that have just had a turn.
+    fn gives_way_in(&mut self, turn: u64) -> bool {
+        let is_new = std::mem::replace(&mut self.last_asked_turn, turn) != turn;
+        is_new && (turn.is_multiple_of(2) || turn == self.last_heavy_turn + 1)
+    }
 }
 
 /// The work of one [`count`]. Its time counts when it ends, also by a panic.
@@ -162,12 +230,15 @@ pub(super) fn yield_if_long() -> impl Future<Output = ()> {
 
 /// The same for work that has a task of its own.
 pub(crate) async fn paced<F: Future + ?Sized>(is_peer: bool, mut future: Pin<Box<F>>) -> F::Output {
-    run(|| is_peer, Pin::new(&mut future)).await
+    run(|| is_peer, &Weight::default(), Pin::new(&mut future)).await
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use std::sync::Arc;
+    use std::sync::atomic::AtomicUsize;
+
     use futures_util::FutureExt;
 
     use super::*;
@@ -212,6 +283,57 @@ mod tests {
         add(TURN);
         resume.send(()).unwrap();
         assert_eq!(ended.await, Ok(false), "it has run during the pause");
+    }
+
+    /// Spawns the tasks of a caller, which each work for `time` in every poll, and returns the count of those polls.
+    fn keep_busy(task_count: usize, time: Duration) -> Arc<AtomicUsize> {
+        let polls = Arc::new(AtomicUsize::new(0));
+        let weight = Arc::new(Weight::default());
+        for _ in 0..task_count {
+            let polls = polls.clone();
+            let weight = weight.clone();
+            let mut work = poll_fn(move |context| {
+                add(time);
+                polls.fetch_add(1, Ordering::Relaxed);
+                context.waker().wake_by_ref();
+                Poll::<()>::Pending
+            });
+            tokio::spawn(async move { run(|| false, &weight, Pin::new(&mut work)).await });
+        }
+        polls
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_light_caller_waits_for_two_turns_however_many_tasks_a_heavy_one_has() {
+        let heavy_polls = keep_busy(100, TURN);
+        let light_polls = keep_busy(1, Duration::ZERO);
+        while heavy_polls.load(Ordering::Relaxed) < 50 {
+            let light_before = light_polls.load(Ordering::Relaxed);
+            let heavy_before = heavy_polls.load(Ordering::Relaxed);
+            while light_polls.load(Ordering::Relaxed) == light_before {
+                assert!(heavy_polls.load(Ordering::Relaxed) <= heavy_before + 2);
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    #[test]
+    fn a_heavy_task_gives_way_after_its_own_turn_and_in_every_second_one() {
+        let mut standing = Standing::after_heavy_poll(2);
+        for (turn, expected) in [(2, false), (3, true), (3, false), (4, true), (4, false), (5, false), (6, true)] {
+            assert_eq!(standing.gives_way_in(turn), expected, "{turn}");
+        }
+    }
+
+    #[test]
+    fn a_caller_is_light_again_after_enough_short_polls() {
+        let weight = Weight::default();
+        weight.note_poll(true);
+        for _ in 0..LIGHT_POLLS {
+            assert!(weight.is_heavy());
+            weight.note_poll(false);
+        }
+        assert!(!weight.is_heavy());
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -240,7 +240,7 @@ impl Requests {
             body_in_use = Some(in_use);
         }
         let limit = header_bytes(context.state.limits());
-        let is_peer = context.connection.is_peer();
+        let connection = Arc::clone(&context.connection);
         let is_head = head.method == Method::HEAD;
         // The future is boxed because it is large, and tokio moves the future of a task several times.
         let response = Box::pin(async move {
@@ -256,7 +256,7 @@ impl Requests {
             let _body_in_use = body_in_use;
             let mut responder = Responder::new(sender, is_head);
             let sending = pin!(responder.send(response, |body| WatchedBody::new(body, pending_writes, held)));
-            if let Err(error) = pace::run(|| is_peer, sending).await {
+            if let Err(error) = pace::run(|| connection.is_peer(), &connection.weight, sending).await {
                 tracing::debug!(%error, "a response was not sent");
             }
         });

@@ -18,6 +18,7 @@ use tokio::sync::Notify;
 
 use self::eviction::evict;
 use self::reserve::on_probation;
+use crate::server::pace::Weight;
 use crate::sync::Mutex;
 
 /// How long a caller may hold up its connection, by a slow body or an unread reply, before the connection may be closed
@@ -88,6 +89,7 @@ pub(in crate::server) struct Connection {
     is_released: AtomicBool,
     /// Whether its task has gone to another runtime, and its socket has yet to follow.
     pub(super) has_moved: AtomicBool,
+    pub(in crate::server) weight: Weight,
     is_aborted: AtomicBool,
     close_requested: Notify,
     /// Whether it has been given a continuation.
@@ -239,6 +241,7 @@ impl Connection {
             is_quiet: AtomicBool::new(false),
             is_released: AtomicBool::new(false),
             has_moved: AtomicBool::new(false),
+            weight: Weight::default(),
             is_aborted: AtomicBool::new(false),
             close_requested: Notify::new(),
             has_left_http: AtomicBool::new(false),
