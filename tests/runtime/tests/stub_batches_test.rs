@@ -12,7 +12,8 @@ use traitwire::{Bytes, Call, HttpServer, Layer, Limits, Next, RpcClient, RpcResu
 
 use crate::common::soon;
 
-const BODY_BYTES: usize = 100_000;
+/// Three bodies of this size fit into the server, and a fourth does not.
+const BODY_BYTES: usize = 60_000;
 
 #[traitwire::service]
 trait Porter: Send + Sync {
@@ -42,15 +43,17 @@ impl Layer for Keep {
 
 /// A server whose room for bodies is taken for good.
 async fn start_full_server() -> SocketAddr {
-    let limits = Limits::default().body_bytes(BODY_BYTES).total_body_bytes(BODY_BYTES).unread_reply_bytes(100_000);
+    let limits = Limits::default().body_bytes(100_000).total_body_bytes(200_000).unread_reply_bytes(100_000);
     let kept = Arc::new(Notify::new());
     let server = HttpServer::new(PorterServer::new(Idle)).limits(limits).layer(Keep(kept.clone()));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(server.serve(listener, std::future::pending()));
-    let porter = PorterStub::new(RpcClient::new(format!("http://{address}"), 1));
-    tokio::spawn(async move { porter.carry("x".repeat(BODY_BYTES * 8 / 10)).await });
-    soon(kept.notified()).await;
+    for _ in 0..3 {
+        let porter = PorterStub::new(RpcClient::new(format!("http://{address}"), 1));
+        tokio::spawn(async move { porter.carry("x".repeat(BODY_BYTES)).await });
+        soon(kept.notified()).await;
+    }
     address
 }
 
@@ -67,7 +70,7 @@ async fn connect_as_stub(address: SocketAddr) -> WebSocketStream<TcpStream> {
 async fn each_request_of_a_batch_without_room_is_refused_under_its_id() {
     let mut stub = connect_as_stub(start_full_server().await).await;
     let batch = json!([
-        { "jsonrpc": "2.0", "id": 1, "method": "carry", "params": ["x".repeat(BODY_BYTES / 2)] },
+        { "jsonrpc": "2.0", "id": 1, "method": "carry", "params": ["x".repeat(BODY_BYTES)] },
         { "jsonrpc": "2.0", "id": 2, "method": "rpc.cancel", "params": { "calls": [7] } },
     ]);
     soon(stub.send(Message::text(batch.to_string()))).await.unwrap();
@@ -75,7 +78,7 @@ async fn each_request_of_a_batch_without_room_is_refused_under_its_id() {
     let replies: Vec<Value> = serde_json::from_str(message.as_text().unwrap()).unwrap();
     assert_eq!(Vec::from_iter(replies.iter().map(|reply| &reply["id"])), [1, 2]);
     for reply in replies {
-        assert!(reply["error"]["message"].as_str().unwrap().contains("100000 bytes"), "{reply}");
+        assert!(reply["error"]["message"].as_str().unwrap().contains("200000 bytes"), "{reply}");
     }
 }
 
