@@ -9,7 +9,7 @@ use super::connection::serve_connection;
 use super::sockets::descriptors;
 use super::sockets::listener::{ConnectionInfo, Listener};
 use super::sockets::pool::Pool;
-use super::sockets::receive_buffer::{self, PendingSize};
+use super::sockets::receive_buffer;
 use super::sockets::refusals::{ALL_IN_USE, log_refused};
 use super::sockets::socket::Socket;
 use super::state::ServerState;
@@ -57,10 +57,7 @@ pub(super) async fn accept_connections<L: Listener>(listener: &L, state: &Server
             Ok((socket, info)) => match add() {
                 Some(open) => {
                     let size = receive_buffer::size_for(limits.connection_bytes, connections.len());
-                    // `register_here` is how the socket follows its task to another runtime.
-                    let socket = Socket::new(socket, open.connection.clone(), limits.write_timeout)
-                        .movable(L::register_here)
-                        .with_receive_buffer(size.map(|bytes| PendingSize::new(bytes, L::limit_receive_buffer)));
+                    let socket = Socket::new::<L>(socket, open.connection.clone(), limits.write_timeout, size);
                     if let Some(worker) = pool.pick_worker() {
                         // The socket was accepted on this runtime, and must register with the worker's.
                         open.connection.note_move();

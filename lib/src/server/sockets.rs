@@ -1,5 +1,6 @@
 //! The sockets of a server: its listener, the table of open connections, and the file descriptors that they need.
 
+mod buffers;
 pub(crate) mod descriptors;
 #[cfg(feature = "grpc")]
 mod flush;

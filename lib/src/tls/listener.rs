@@ -113,8 +113,8 @@ impl<L: Listener> Listener for TlsListener<L> {
         L::register_here(connection.socket())
     }
 
-    fn limit_receive_buffer(connection: &mut Self::Connection, bytes: usize) -> io::Result<()> {
-        L::limit_receive_buffer(connection.socket(), bytes)
+    fn tcp_socket(connection: &mut Self::Connection) -> Option<&tokio::net::TcpStream> {
+        L::tcp_socket(connection.socket())
     }
 
     /// Accepts sockets and starts their handshakes, until any handshake succeeds, and returns that connection. The

@@ -20,9 +20,9 @@ mod meaning_test;
 mod memory_test;
 mod messages_test;
 mod persister_test;
-#[cfg(target_os = "linux")]
-mod receive_buffer_test;
 mod schema_fit_test;
+#[cfg(target_os = "linux")]
+mod socket_buffers_test;
 mod spread_test;
 mod start_test;
 mod stream_test;

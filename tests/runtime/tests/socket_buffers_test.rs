@@ -1,17 +1,25 @@
-//! What the system holds of a caller's requests does not grow with what the caller sends.
+//! What the system holds for a caller does not grow with what the caller sends, and does not outlive its connection.
 
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::AsFd;
+use std::time::Duration;
 
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 use traitwire::{ConnectionInfo, HttpServer, Limits, Listener, RpcClient, RpcResult};
 
 use crate::common::soon;
 
+/// The system takes a reply of this size at once, and a small receive buffer does not.
+const REPLY_BYTES: usize = 20_000;
+
 #[traitwire::service]
 trait Sink: Send + Sync {
     async fn swallow(&self, text: String) -> RpcResult<()>;
+
+    async fn spill(&self) -> RpcResult<String>;
 }
 
 struct Drain;
@@ -20,6 +28,10 @@ struct Drain;
 impl Sink for Drain {
     async fn swallow(&self, _: String) -> RpcResult<()> {
         Ok(())
+    }
+
+    async fn spill(&self) -> RpcResult<String> {
+        Ok("x".repeat(REPLY_BYTES))
     }
 }
 
@@ -47,4 +59,45 @@ async fn a_receive_buffer_keeps_its_share_also_behind_a_listener_of_the_user() {
     soon(SinkStub::new(client).swallow("x".repeat(1 << 20))).await.unwrap();
     let socket = accepted.recv().await.unwrap();
     assert_eq!(socket.recv_buffer_size().unwrap() as usize, SHARE_BYTES);
+}
+
+async fn start(limits: Limits) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(HttpServer::new(SinkServer::new(Drain)).limits(limits).serve(listener, std::future::pending()));
+    address
+}
+
+/// Makes a call, and waits until its reply begins.
+async fn call_without_reading(address: SocketAddr, header: &str) -> TcpStream {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_recv_buffer_size(2 << 10).unwrap();
+    let mut socket = socket.connect(address).await.unwrap();
+    let request = format!("POST /spill HTTP/1.1\r\nhost: localhost\r\n{header}content-length: 2\r\n\r\n{{}}");
+    socket.write_all(request.as_bytes()).await.unwrap();
+    soon(socket.peek(&mut [0])).await.unwrap();
+    socket
+}
+
+async fn assert_reset(mut socket: TcpStream) {
+    soon(socket.ready(Interest::ERROR)).await.unwrap();
+    let read = socket.read_to_end(&mut Vec::new()).await;
+    assert_eq!(read.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
+}
+
+#[tokio::test]
+async fn a_connection_that_makes_room_leaves_no_unsent_bytes() {
+    let address = start(Limits::default().connections(1)).await;
+    let first = call_without_reading(address, "").await;
+    let _second = call_without_reading(address, "").await;
+    assert_reset(first).await;
+}
+
+#[tokio::test]
+async fn a_last_reply_waits_for_its_reader_but_only_until_the_timeout() {
+    let mut late = call_without_reading(start(Limits::default()).await, "connection: close\r\n").await;
+    assert!(soon(late.read_to_end(&mut Vec::new())).await.unwrap() > REPLY_BYTES);
+
+    let impatient = start(Limits::default().write_timeout(Duration::from_millis(10))).await;
+    assert_reset(call_without_reading(impatient, "connection: close\r\n").await).await;
 }

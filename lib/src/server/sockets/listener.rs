@@ -1,5 +1,6 @@
 //! Where connections come from.
 
+use std::any::Any;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 #[cfg(unix)]
@@ -7,15 +8,10 @@ use std::os::fd::AsFd as _;
 
 use axum::extract::ConnectInfo;
 use http::Extensions;
-#[cfg(target_os = "linux")]
-use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 
-/// How much the system keeps for a connection beyond the bytes in flight. By default that is megabytes, which a server
-/// would produce for every caller that has stopped reading, and which no limit of the server counts.
-#[cfg(target_os = "linux")]
-const UNSENT_BYTES_MAX: u32 = 32 << 10;
+use super::buffers;
 
 /// Accepts connections for [`HttpServer::serve`](crate::HttpServer::serve). Tokio's `TcpListener` and `UnixListener`
 /// are listeners; implement this trait for others, such as one that speaks TLS.
@@ -74,19 +70,10 @@ pub trait Listener: Send + Sync {
         Ok(())
     }
 
-    /// Limits what the system holds of a connection's input, which counts toward the memory of a container. By default
-    /// this does so for a `TcpStream` on Linux. A listener that wraps the connections of another passes it on.
-    ///
-    /// # Errors
-    /// If the system refuses the size.
-    fn limit_receive_buffer(connection: &mut Self::Connection, bytes: usize) -> io::Result<()> {
-        #[cfg(target_os = "linux")]
-        if let Some(socket) = <dyn std::any::Any>::downcast_ref::<TcpStream>(connection) {
-            // Linux doubles the size, for its bookkeeping.
-            return SockRef::from(socket).set_recv_buffer_size(bytes / 2);
-        }
-        let _ = (connection, bytes);
-        Ok(())
+    /// The TCP socket below a connection. The server bounds its buffers, which count toward the memory of a container.
+    /// By default this finds a connection that is a `TcpStream`. A listener that wraps those of another passes it on.
+    fn tcp_socket(connection: &mut Self::Connection) -> Option<&TcpStream> {
+        <dyn Any>::downcast_ref(connection)
     }
 }
 
@@ -130,11 +117,7 @@ impl Listener for TcpListener {
         if let Err(error) = socket.set_nodelay(true) {
             tracing::debug!(%error, "cannot set TCP_NODELAY");
         }
-        // Without this limit, the system would buffer megabytes for each caller that has stopped reading.
-        #[cfg(target_os = "linux")]
-        if let Err(error) = SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX) {
-            tracing::debug!(%error, "cannot set TCP_NOTSENT_LOWAT");
-        }
+        buffers::limit_unsent(&socket);
         let local_address = socket.local_addr().ok().map(|address| address.ip());
         let mut extensions = Extensions::new();
         extensions.insert(ConnectInfo::<SocketAddr>(peer));

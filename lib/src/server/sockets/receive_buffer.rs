@@ -3,8 +3,6 @@
 //! Linux lets the receive buffer of a busy connection grow to megabytes, and charges that to the cgroup of the process.
 //! A thousand callers that send faster than the server reads would fill a gigabyte.
 
-use std::io;
-
 /// The size with which Linux begins. Over loopback, a buffer that is smaller than two packets stalls the sender.
 const BYTES_MIN: usize = 128 << 10;
 
@@ -28,15 +26,14 @@ pub(in crate::server) fn size_for(connection_bytes: usize, open: usize) -> Optio
 
 /// A size that is not set yet. It waits for as long as it can, because a peer is exempt, and is known only by its first
 /// request.
-pub(in crate::server) struct PendingSize<S> {
-    bytes: usize,
+pub(super) struct PendingSize {
+    pub(super) bytes: usize,
     read_bytes: usize,
-    set: fn(&mut S, usize) -> io::Result<()>,
 }
 
-impl<S> PendingSize<S> {
-    pub(in crate::server) fn new(bytes: usize, set: fn(&mut S, usize) -> io::Result<()>) -> Self {
-        Self { bytes, read_bytes: 0, set }
+impl PendingSize {
+    pub(super) fn new(bytes: usize) -> Self {
+        Self { bytes, read_bytes: 0 }
     }
 
     pub(super) fn note_read(&mut self, bytes: usize) {
@@ -46,12 +43,6 @@ impl<S> PendingSize<S> {
     /// Whether a read of `bytes` could make the buffer grow.
     pub(super) fn is_due_before(&self, bytes: usize) -> bool {
         self.read_bytes + bytes > READ_BYTES_BEFORE_GROWTH
-    }
-
-    pub(super) fn apply(self, socket: &mut S) {
-        if let Err(error) = (self.set)(socket, self.bytes) {
-            tracing::debug!(%error, "cannot limit a receive buffer");
-        }
     }
 }
 

@@ -8,8 +8,11 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
+use super::buffers;
+use super::listener::Listener;
 use super::receive_buffer::PendingSize;
 use super::table::Connection;
 
@@ -33,12 +36,16 @@ pub(in crate::server) struct Socket<S> {
     write_timeout: Duration,
     /// Set while the caller does not read.
     stall: Option<Stall>,
+    /// Whether its shutdown has begun. A flush then no longer shows that the caller reads.
+    is_closing: bool,
     /// Set while the socket goes on reading after its shutdown: see [`LINGER`].
     linger: Option<Pin<Box<Sleep>>>,
     /// What was read to learn the protocol, and is read again.
     read_ahead: Vec<u8>,
+    /// How the socket follows its task to another runtime.
     register_here: fn(&mut S) -> io::Result<()>,
-    receive_buffer: Option<PendingSize<S>>,
+    tcp_socket: fn(&mut S) -> Option<&TcpStream>,
+    receive_buffer: Option<PendingSize>,
 }
 
 struct Stall {
@@ -48,26 +55,43 @@ struct Stall {
 }
 
 impl<S> Socket<S> {
-    pub(in crate::server) fn new(socket: S, connection: Arc<Connection>, write_timeout: Duration) -> Self {
+    /// Wraps a socket that a listener `L` has accepted. Without `receive_bytes`, the system sizes its receive buffer.
+    pub(in crate::server) fn new<L: Listener<Connection = S>>(
+        socket: S,
+        connection: Arc<Connection>,
+        write_timeout: Duration,
+        receive_bytes: Option<usize>,
+    ) -> Self {
         Self {
             socket,
             connection,
             write_timeout,
             stall: None,
+            is_closing: false,
             linger: None,
             read_ahead: Vec::new(),
-            register_here: |_| Ok(()),
-            receive_buffer: None,
+            register_here: L::register_here,
+            tcp_socket: L::tcp_socket,
+            receive_buffer: receive_bytes.map(PendingSize::new),
         }
     }
 
-    /// Sets how the socket follows its task to another runtime.
-    pub(in crate::server) fn movable(self, register_here: fn(&mut S) -> io::Result<()>) -> Self {
-        Self { register_here, ..self }
+    /// Waits until the system has sent the last bytes. Until then the caller is one that does not read.
+    fn poll_sent(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Some(tcp) = (self.tcp_socket)(&mut self.socket) else { return Poll::Ready(Ok(())) };
+        if buffers::poll_sent(tcp, context).is_pending() {
+            return self.check_progress(context, Poll::Pending).map_ok(drop);
+        }
+        self.end_stall();
+        Poll::Ready(Ok(()))
     }
 
-    pub(in crate::server) fn with_receive_buffer(self, receive_buffer: Option<PendingSize<S>>) -> Self {
-        Self { receive_buffer, ..self }
+    fn end_stall(&mut self) {
+        if self.stall.is_some() {
+            self.stall = None;
+            self.connection.set_stalled(false);
+            self.note_unwritten(0);
+        }
     }
 
     /// Registers the socket with the runtime to which its task has moved.
@@ -113,9 +137,20 @@ impl<S> Socket<S> {
                     Stall { timer: Box::pin(sleep(self.write_timeout)), bytes: 0 }
                 });
                 ready!(stall.timer.as_mut().poll(context));
+                self.connection.give_up_unsent();
                 Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the caller does not read its reply")))
             }
             Poll::Ready(Err(_)) => written,
+        }
+    }
+}
+
+impl<S> Drop for Socket<S> {
+    fn drop(&mut self) {
+        if self.connection.has_given_up_unsent()
+            && let Some(tcp) = (self.tcp_socket)(&mut self.socket)
+        {
+            buffers::discard_unsent(tcp);
         }
     }
 }
@@ -152,8 +187,9 @@ impl<S: AsyncRead + Unpin> Socket<S> {
         let room = buffer.remaining();
         if let Some(size) = self.receive_buffer.take_if(|size| size.is_due_before(room))
             && !self.connection.is_peer()
+            && let Some(tcp) = (self.tcp_socket)(&mut self.socket)
         {
-            size.apply(&mut self.socket);
+            buffers::limit_received(tcp, size.bytes);
         }
         let read = Pin::new(&mut self.socket).poll_read(context, buffer);
         if let Some(size) = &mut self.receive_buffer {
@@ -216,10 +252,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
         if flushed.is_pending() {
             return self.check_progress(context, Poll::Pending).map_ok(drop);
         }
-        if self.stall.is_some() {
-            self.stall = None;
-            self.connection.set_stalled(false);
-            self.note_unwritten(0);
+        if !self.is_closing {
+            self.end_stall();
         }
         flushed
     }
@@ -230,6 +264,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
         let lingers = self.connection.has_unread_body();
         // With a timer, an earlier poll has closed the sending half already.
         if self.linger.is_none() {
+            self.is_closing = true;
+            ready!(self.poll_sent(context))?;
             ready!(Pin::new(&mut self.socket).poll_shutdown(context))?;
             if !lingers {
                 return Poll::Ready(Ok(()));
@@ -257,16 +293,28 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use futures_util::FutureExt;
-    use tokio::io::{AsyncWriteExt, BufWriter, duplex};
+    use tokio::io::{AsyncWriteExt, BufWriter, DuplexStream, duplex};
 
     use super::*;
+    use crate::server::sockets::listener::ConnectionInfo;
     use crate::server::sockets::table::Connections;
+
+    struct Buffered;
+
+    impl Listener for Buffered {
+        type Connection = BufWriter<DuplexStream>;
+
+        async fn accept(&self) -> io::Result<(Self::Connection, ConnectionInfo)> {
+            std::future::pending().await
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_reply_in_the_buffer_of_a_lower_layer_is_unread() {
         let open = Connections::new().add(1).unwrap();
         let (ours, _theirs) = duplex(1);
-        let mut socket = Socket::new(BufWriter::new(ours), Arc::clone(&open.connection), Duration::from_secs(1));
+        let mut socket =
+            Socket::new::<Buffered>(BufWriter::new(ours), Arc::clone(&open.connection), Duration::from_secs(1), None);
         socket.write_all(b"reply").await.unwrap();
         assert!(socket.flush().now_or_never().is_none());
         assert!(!open.connection.is_idle());

@@ -91,6 +91,8 @@ pub(in crate::server) struct Connection {
     pub(super) has_moved: AtomicBool,
     pub(in crate::server) weight: Weight,
     is_aborted: AtomicBool,
+    /// Whether what the system has not sent is dropped with the socket.
+    has_given_up_unsent: AtomicBool,
     close_requested: Notify,
     /// Whether it has been given a continuation.
     has_left_http: AtomicBool,
@@ -188,7 +190,7 @@ impl Connections {
         // Callers that have never read go before slow readers. Among equals, the longest stall goes first.
         let worst = candidates.max_by_key(|connection| (!connection.is_slow_reader(), connection.stalled_for()));
         if let Some(connection) = worst {
-            connection.abort();
+            connection.evict();
         }
     }
 
@@ -243,6 +245,7 @@ impl Connection {
             has_moved: AtomicBool::new(false),
             weight: Weight::default(),
             is_aborted: AtomicBool::new(false),
+            has_given_up_unsent: AtomicBool::new(false),
             close_requested: Notify::new(),
             has_left_http: AtomicBool::new(false),
             continuation: Mutex::default(),
