@@ -79,6 +79,8 @@ pub(super) async fn accept_connections<L: Listener>(listener: &L, state: &Server
                 }
             }
         }
+        // A thread that a handler blocks closes nothing, and must not lock out the peers.
+        let _ = tokio::time::timeout(ACCEPT_PAUSE, connections.until_evicted_are_closed()).await;
         // Open connections are served between any two new ones, so that a flood does not get ahead of them.
         tokio::task::yield_now().await;
     }

@@ -112,8 +112,9 @@ pub(super) async fn serve_connection<S>(
             None => {}
         }
     };
-    // Even what is only read and refused takes time, so the whole task is paced.
-    pace::run(|| connection.is_peer(), &connection.weight, pin!(serving)).await;
+    // Even what is only read and refused takes time, so the whole task is paced. One that is aborted only frees its
+    // socket, which must not wait behind the work of others.
+    pace::run(|| connection.is_peer() || connection.is_aborted(), &connection.weight, pin!(serving)).await;
 }
 
 /// Whether the connection begins with the preface of HTTP/2. The bytes stay available to the protocol. Returns `None`
@@ -264,11 +265,12 @@ async fn continue_connection(open: OpenConnection, mut continuation: BoxFuture<'
     let _active = connection.begin_request();
     loop {
         tokio::select! {
-            () = &mut continuation => return,
+            biased;
             request = connection.close_requested() => match request {
                 CloseRequest::Abort => return,
                 CloseRequest::Graceful => {}
             },
+            () = &mut continuation => return,
         }
     }
 }

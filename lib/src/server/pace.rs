@@ -123,13 +123,13 @@ pub fn add(work: Duration) {
 /// Runs `future` as counted work, which pauses with its thread. The work for a peer is exempt: the pauses are for it.
 #[inline]
 pub(super) fn run<F: Future>(
-    is_peer: impl Fn() -> bool,
+    is_exempt: impl Fn() -> bool,
     weight: &Weight,
     mut future: Pin<&mut F>,
 ) -> impl Future<Output = F::Output> {
     let mut standing = Standing::default();
     poll_fn(move |context| {
-        if is_peer() {
+        if is_exempt() {
             return future.as_mut().poll(context);
         }
         ready!(poll_turn(context));

@@ -52,6 +52,8 @@ pub(in crate::server) struct Connections {
     limit: AtomicUsize,
     /// Notified whenever a connection has closed or was released.
     closed: Notify,
+    /// The open connections, and the evicted ones whose tasks have not ended yet.
+    unclosed: AtomicUsize,
 }
 
 /// One open connection. Its task, its socket and the router update this state, and eviction reads it.
@@ -129,6 +131,7 @@ impl Connections {
             next_id: AtomicU64::new(0),
             limit: AtomicUsize::new(usize::MAX),
             closed: Notify::new(),
+            unclosed: AtomicUsize::new(0),
         })
     }
 
@@ -150,6 +153,7 @@ impl Connections {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let connection = Arc::new(Connection::new(self.since));
         open.insert(id, Arc::clone(&connection));
+        self.unclosed.fetch_add(1, Ordering::Relaxed);
         OpenConnection { id, connection, all: Arc::clone(self) }
     }
 
@@ -411,6 +415,7 @@ impl Drop for ArrivingBody<'_> {
 impl Drop for OpenConnection {
     fn drop(&mut self) {
         self.all.open().remove(&self.id);
+        self.all.unclosed.fetch_sub(1, Ordering::Relaxed);
         self.all.closed.notify_waiters();
     }
 }

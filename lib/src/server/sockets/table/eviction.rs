@@ -5,7 +5,26 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::{Connection, PROTECTED_PEERS_MAX, STALL_MAX};
+use super::{Connection, Connections, PROTECTED_PEERS_MAX, STALL_MAX};
+
+/// This part of the limit of connections may be evicted and not yet closed.
+const UNCLOSED_PART: usize = 16;
+
+impl Connections {
+    /// Waits until few evicted connections are left. Each gives up its place at once, but keeps its socket until its
+    /// task runs, and a busy server could accept new ones faster than that.
+    pub(in crate::server) async fn until_evicted_are_closed(&self) {
+        loop {
+            // This comes before the check, or a wake-up could be lost.
+            let closed = self.closed.notified();
+            let evicted = self.unclosed.load(Ordering::Relaxed).saturating_sub(self.len());
+            if evicted <= self.limit.load(Ordering::Relaxed) / UNCLOSED_PART {
+                return;
+            }
+            closed.await;
+        }
+    }
+}
 
 /// Closes up to `count` of the connections that matter least, and at least one. Returns `false` if none may be closed.
 pub(super) fn evict(open: &mut HashMap<u64, Arc<Connection>>, count: usize) -> bool {
@@ -91,5 +110,26 @@ impl Connection {
         }
         let kind = if self.has_served.load(Ordering::Relaxed) { Evictable::Idle } else { Evictable::Unused };
         Some(Rank { has_succeeded, kind, since_us: active_us })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use std::pin::pin;
+
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn an_evicted_connection_counts_until_its_task_has_ended() {
+        let connections = Connections::new();
+        let evicted = connections.add(1).unwrap();
+        let _newer = connections.add(1).unwrap();
+        let mut closed = pin!(connections.until_evicted_are_closed());
+        assert!(closed.as_mut().now_or_never().is_none());
+        drop(evicted);
+        assert!(closed.now_or_never().is_some());
     }
 }
