@@ -14,7 +14,6 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use traitwire::sync::Mutex;
 
-use super::rows::SlowQueries;
 use crate::rsm::{DynRsm, commit_deadline, hash_of, not_submitted};
 use crate::services::rsm::ReplyErr;
 
@@ -88,6 +87,26 @@ impl SlowMethods {
         }
     }
 
+    /// The same for a query. The slow `checks` of its method pause with it. Otherwise a caller's checks and queries
+    /// would each run in the pause of the other, and leave no time for anything else.
+    #[inline]
+    pub(super) fn note_query<'a>(
+        &self,
+        checks: &Self,
+        method: impl Fn() -> Option<&'a str>,
+        began: Instant,
+        ended: Instant,
+    ) {
+        self.note_run(&method, began, ended);
+        if ended - began >= SLOW_TIME
+            && let Some(method) = method()
+            && let Some(paused) = self.paused(|| Some(method))
+            && let Some(end) = paused.paused_until(ended)
+        {
+            checks.join_pause(method, end);
+        }
+    }
+
     /// Lets the method pause until `end` too, if it has had slow calls.
     fn join_pause(&self, method: &str, end: Instant) {
         let methods = self.methods.lock();
@@ -141,22 +160,6 @@ impl SlowMethod {
 
     fn is_stuck(&self, now: Instant) -> bool {
         self.pace.lock().pause_end.is_none_or(|end| now >= end + STUCK_TIME)
-    }
-}
-
-impl SlowQueries {
-    /// Notes that a query has just run. The slow checks of its method pause with it. Otherwise a caller's checks and
-    /// queries would each run in the pause of the other, and leave no time for anything else.
-    #[inline]
-    pub(super) fn note_query<'a>(&self, method: impl Fn() -> Option<&'a str>, began: Instant, ended: Instant) {
-        self.methods.note_run(&method, began, ended);
-        if ended - began >= SLOW_TIME
-            && let Some(method) = method()
-            && let Some(paused) = self.methods.paused(|| Some(method))
-            && let Some(end) = paused.paused_until(ended)
-        {
-            self.checks.join_pause(method, end);
-        }
     }
 }
 
@@ -229,14 +232,15 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_slow_checks_pause_with_the_queries_of_their_method() {
-        let slow = SlowQueries::default();
+        let queries = SlowMethods::default();
+        let checks = SlowMethods::default();
         let now = Instant::now();
-        slow.checks.note_run(|| Some("list"), now - 2 * QUERY_TIME, now - QUERY_TIME);
-        assert!(slow.checks.paused(|| Some("list")).is_none());
+        checks.note_run(|| Some("list"), now - 2 * QUERY_TIME, now - QUERY_TIME);
+        assert!(checks.paused(|| Some("list")).is_none());
         for (method, expected) in [("list", Some(now + QUERY_TIME / PAUSE_PART)), ("count", None)] {
-            slow.note_query(|| Some(method), now - QUERY_TIME, now);
-            let paused = slow.checks.paused(|| Some(method));
-            assert_eq!(paused.and_then(|checks| checks.paused_until(now)), expected, "{method}");
+            queries.note_query(&checks, || Some(method), now - QUERY_TIME, now);
+            let paused = checks.paused(|| Some(method));
+            assert_eq!(paused.and_then(|slow| slow.paused_until(now)), expected, "{method}");
         }
     }
 

@@ -137,7 +137,7 @@ impl DynRsm {
                 Some(turn) => self.run_in_turn(turn, query, read),
                 None => read(),
             };
-            self.slow_queries.note_query(method, began, Instant::now());
+            self.slow_queries.methods.note_query(&self.slow_queries.checks, method, began, Instant::now());
             drop(first_in_queue);
             result
         };
