@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use traitwire::{ConnectionInfo, HttpServer, Limits, Listener, RpcClient, RpcResult};
 
 use crate::common::soon;
@@ -100,4 +100,27 @@ async fn a_last_reply_waits_for_its_reader_but_only_until_the_timeout() {
 
     let impatient = start(Limits::default().write_timeout(Duration::from_millis(10))).await;
     assert_reset(call_without_reading(impatient, "connection: close\r\n").await).await;
+}
+
+#[tokio::test]
+async fn a_connection_that_ends_for_being_idle_leaves_no_unsent_bytes() {
+    const IDLE_TIME: Duration = Duration::from_secs(3_600);
+    let socket = call_without_reading(start(Limits::default().header_timeout(IDLE_TIME)).await, "").await;
+    tokio::time::pause();
+    tokio::time::advance(IDLE_TIME).await;
+    tokio::time::resume();
+    assert_reset(socket).await;
+}
+
+#[tokio::test]
+async fn the_last_reply_of_a_server_that_stops_arrives_later() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let (stop, stopped) = oneshot::channel();
+    let server = HttpServer::new(SinkServer::new(Drain));
+    let serving = tokio::spawn(server.serve(listener, async { stopped.await.unwrap() }));
+    let mut late = call_without_reading(address, "").await;
+    stop.send(()).unwrap();
+    soon(serving).await.unwrap().unwrap();
+    assert!(soon(late.read_to_end(&mut Vec::new())).await.unwrap() > REPLY_BYTES);
 }

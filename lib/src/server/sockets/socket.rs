@@ -137,7 +137,6 @@ impl<S> Socket<S> {
                     Stall { timer: Box::pin(sleep(self.write_timeout)), bytes: 0 }
                 });
                 ready!(stall.timer.as_mut().poll(context));
-                self.connection.give_up_unsent();
                 Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the caller does not read its reply")))
             }
             Poll::Ready(Err(_)) => written,
@@ -145,9 +144,11 @@ impl<S> Socket<S> {
     }
 }
 
+/// However a connection ends, the system keeps none of its bytes. Only a server that stops leaves them to it: no caller
+/// can repeat that, and the last replies may still arrive.
 impl<S> Drop for Socket<S> {
     fn drop(&mut self) {
-        if self.connection.has_given_up_unsent()
+        if !self.connection.is_server_stopping.load(Ordering::Relaxed)
             && let Some(tcp) = (self.tcp_socket)(&mut self.socket)
         {
             buffers::discard_unsent(tcp);

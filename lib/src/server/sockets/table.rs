@@ -93,8 +93,8 @@ pub(in crate::server) struct Connection {
     pub(super) has_moved: AtomicBool,
     pub(in crate::server) weight: Weight,
     is_aborted: AtomicBool,
-    /// Whether what the system has not sent is dropped with the socket.
-    has_given_up_unsent: AtomicBool,
+    /// Whether its server shuts down.
+    pub(super) is_server_stopping: AtomicBool,
     close_requested: Notify,
     /// Whether it has been given a continuation.
     has_left_http: AtomicBool,
@@ -194,7 +194,7 @@ impl Connections {
         // Callers that have never read go before slow readers. Among equals, the longest stall goes first.
         let worst = candidates.max_by_key(|connection| (!connection.is_slow_reader(), connection.stalled_for()));
         if let Some(connection) = worst {
-            connection.evict();
+            connection.abort();
         }
     }
 
@@ -202,6 +202,7 @@ impl Connections {
     /// `OpenConnection::release`). It has no time limit of its own.
     pub(in crate::server) async fn finish(&self) {
         for connection in self.open().values() {
+            connection.is_server_stopping.store(true, Ordering::Relaxed);
             connection.request_close();
         }
         loop {
@@ -249,7 +250,7 @@ impl Connection {
             has_moved: AtomicBool::new(false),
             weight: Weight::default(),
             is_aborted: AtomicBool::new(false),
-            has_given_up_unsent: AtomicBool::new(false),
+            is_server_stopping: AtomicBool::new(false),
             close_requested: Notify::new(),
             has_left_http: AtomicBool::new(false),
             continuation: Mutex::default(),

@@ -44,7 +44,7 @@ pub(super) fn evict(open: &mut HashMap<u64, Arc<Connection>>, count: usize) -> b
     candidates.select_nth_unstable(last);
     for (_, id) in &candidates[..=last] {
         if let Some(connection) = open.remove(id) {
-            connection.evict();
+            connection.abort();
         }
     }
     true
@@ -74,20 +74,6 @@ enum Evictable {
 }
 
 impl Connection {
-    /// Closes the connection at once, and frees all that it holds.
-    pub(super) fn evict(&self) {
-        self.give_up_unsent();
-        self.abort();
-    }
-
-    pub(in crate::server::sockets) fn give_up_unsent(&self) {
-        self.has_given_up_unsent.store(true, Ordering::Relaxed);
-    }
-
-    pub(in crate::server::sockets) fn has_given_up_unsent(&self) -> bool {
-        self.has_given_up_unsent.load(Ordering::Relaxed)
-    }
-
     /// The place of this connection in the order of closing. `None` if it must not be closed: it belongs to a protected
     /// peer or may turn out to, or it is in use and its caller has not held it up for long.
     fn eviction_rank(&self, protects_peers: bool) -> Option<Rank> {

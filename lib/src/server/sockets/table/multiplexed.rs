@@ -15,7 +15,7 @@ impl Connections {
         let open = self.open();
         let Some(connection) = open.values().max_by_key(|connection| connection.waiting_requests()) else { return };
         if connection.waiting_requests() >= WAITING_REQUESTS_MIN {
-            connection.evict();
+            connection.abort();
         }
     }
 }

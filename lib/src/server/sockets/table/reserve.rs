@@ -17,7 +17,7 @@ impl Connections {
         let mut open = self.open();
         if open.len() >= self.limit.load(Ordering::Relaxed).saturating_add(reserve) {
             let oldest = on_probation(&open).min()?;
-            open.remove(&oldest)?.evict();
+            open.remove(&oldest)?.abort();
         }
         let added = self.insert(&mut open);
         added.connection.is_beyond_limit.store(true, Ordering::Relaxed);
