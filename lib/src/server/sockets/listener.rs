@@ -11,8 +11,6 @@ use http::Extensions;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::buffers;
-
 /// Accepts connections for [`HttpServer::serve`](crate::HttpServer::serve). Tokio's `TcpListener` and `UnixListener`
 /// are listeners; implement this trait for others, such as one that speaks TLS.
 ///
@@ -117,7 +115,6 @@ impl Listener for TcpListener {
         if let Err(error) = socket.set_nodelay(true) {
             tracing::debug!(%error, "cannot set TCP_NODELAY");
         }
-        buffers::limit_unsent(&socket);
         let local_address = socket.local_addr().ok().map(|address| address.ip());
         let mut extensions = Extensions::new();
         extensions.insert(ConnectInfo::<SocketAddr>(peer));

@@ -57,11 +57,14 @@ struct Stall {
 impl<S> Socket<S> {
     /// Wraps a socket that a listener `L` has accepted. Without `receive_bytes`, the system sizes its receive buffer.
     pub(in crate::server) fn new<L: Listener<Connection = S>>(
-        socket: S,
+        mut socket: S,
         connection: Arc<Connection>,
         write_timeout: Duration,
         receive_bytes: Option<usize>,
     ) -> Self {
+        if let Some(tcp) = L::tcp_socket(&mut socket) {
+            buffers::limit_unsent(tcp);
+        }
         Self {
             socket,
             connection,
