@@ -72,19 +72,26 @@ pub(super) struct SlowMethod {
 }
 
 impl SlowMethods {
-    /// Notes that a call has just run.
+    /// Notes that a call has just run. Returns its method and the end of the pause, if it was slow and one is due.
     #[inline]
-    pub(super) fn note_run<'a>(&self, method: impl FnOnce() -> Option<&'a str>, began: Instant, ended: Instant) {
-        if ended - began >= SLOW_TIME
-            && let Some(method) = method()
-        {
-            let mut methods = self.methods.lock();
-            if methods.len() >= METHODS_MAX {
-                methods.clear();
-            }
-            methods.entry(hash_of(method)).or_default().pace.lock().note_run(began, ended);
-            self.may_pause.store(true, Ordering::Relaxed);
+    pub(super) fn note_run<'a>(
+        &self,
+        method: impl FnOnce() -> Option<&'a str>,
+        began: Instant,
+        ended: Instant,
+    ) -> Option<(&'a str, Instant)> {
+        if ended - began < SLOW_TIME {
+            return None;
         }
+        let method = method()?;
+        let mut methods = self.methods.lock();
+        if methods.len() >= METHODS_MAX {
+            methods.clear();
+        }
+        let mut pace = methods.entry(hash_of(method)).or_default().pace.lock();
+        pace.note_run(began, ended);
+        self.may_pause.store(true, Ordering::Relaxed);
+        Some((method, pace.paused_until(ended)?))
     }
 
     /// The same for a query. The slow `checks` of its method pause with it. Otherwise a caller's checks and queries
@@ -93,17 +100,12 @@ impl SlowMethods {
     pub(super) fn note_query<'a>(
         &self,
         checks: &Self,
-        method: impl Fn() -> Option<&'a str>,
+        method: impl FnOnce() -> Option<&'a str>,
         began: Instant,
         ended: Instant,
     ) {
-        self.note_run(&method, began, ended);
-        if ended - began >= SLOW_TIME
-            && let Some(method) = method()
-            && let Some(paused) = self.paused(|| Some(method))
-            && let Some(end) = paused.paused_until(ended)
-        {
-            checks.join_pause(method, end);
+        if let Some((method, pause_end)) = self.note_run(method, began, ended) {
+            checks.join_pause(method, pause_end);
         }
     }
 
