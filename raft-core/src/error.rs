@@ -15,6 +15,9 @@ use crate::program_name::program_name;
 /// Ends each message about a binary that does not fit its data or its cluster.
 pub const SEE_GUIDE: &str = r#"See "Fix a bug in a command" in the guide "Change a replicated service""#;
 
+const GIVE_MORE_MEMORY: &str = "Nothing is lost, but its state does not fit: start this node with more memory, or with \
+                                a higher limit of its container or of `ulimit`";
+
 /// Why a node has stopped by itself. The content of its disk is unknown until it is opened again.
 ///
 /// A node without a state machine only stops with `Disk`, `Copied` or `Panicked`.
@@ -68,6 +71,12 @@ pub enum FatalError {
         /// Why it cannot be restored.
         error: Arc<io::Error>,
     },
+    /// The entries that were written before this node started leave more than its memory holds.
+    #[error("the log cannot be applied from index {index} on. {GIVE_MORE_MEMORY}")]
+    OutOfMemory {
+        /// The first entry that was not applied.
+        index: Index,
+    },
     /// A command has panicked here and not on a majority, or before the cluster could abort commands.
     #[error(
         "the command at index {index} has panicked: {command}. Start a version of this binary in which it does not \
@@ -88,8 +97,7 @@ pub enum FatalError {
 /// What an operator can do about a snapshot that cannot be restored because of this error.
 fn advice_for_snapshot(error: &io::Error) -> &'static str {
     if error.kind() == io::ErrorKind::OutOfMemory {
-        return "Nothing is lost, but its state does not fit: start this node with more memory, or with a higher limit \
-                of its container or of `ulimit`";
+        return GIVE_MORE_MEMORY;
     }
     "If the binary has changed, start the previous one: a new one must still read the old state. Otherwise bring back \
      the file as it was written, or leave this node out"

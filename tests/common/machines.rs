@@ -242,8 +242,9 @@ impl Machines {
         command.kill_on_drop(true);
         let output = within(PATIENCE, "a start to be refused", command.output()).await;
         let Output { status, stderr, .. } = output.unwrap();
-        let code = status.code().expect("the node must exit by itself, and not by a signal");
-        (code, String::from_utf8(stderr).unwrap())
+        let error = String::from_utf8(stderr).unwrap();
+        let code = status.code().unwrap_or_else(|| panic!("the node has ended with {status}:\n{error}"));
+        (code, error)
     }
 
     /// Starts all nodes, and returns how the first one exits, whether it has listened or not. The others are killed.

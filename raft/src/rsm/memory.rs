@@ -1,5 +1,7 @@
 //! How much memory this process may use and how much it holds, as Linux tells, and how much of it is flexible.
 
+pub(super) mod check;
+
 use std::cell::Cell;
 use std::fs::read_to_string;
 use std::path::Path;

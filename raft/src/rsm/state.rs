@@ -65,6 +65,7 @@ use super::log::known_commands::KnownCommands;
 use super::log::nonce::Nonce;
 use super::machine::supported::SupportedVersions;
 use super::machine::version::Versions;
+use super::memory::check::MemoryCheck;
 use super::outcome::{CommandOutcome, EntryOutcome};
 use super::runner::Runner;
 use super::snapshots::failures::WriteFailures;
@@ -110,6 +111,7 @@ pub(super) struct AppliedState {
     pub(super) restored: RestoredSnapshot,
     pub(super) lookahead: Lookahead,
     planned: Option<Planned>,
+    memory_check: MemoryCheck,
     /// The name of the cluster, by which queries recognize their callers.
     pub(super) cluster: Option<Arc<str>>,
 }
@@ -239,6 +241,7 @@ impl AppliedState {
             restored: RestoredSnapshot::default(),
             lookahead: Lookahead { skipped, ..Lookahead::default() },
             planned: None,
+            memory_check: MemoryCheck::default(),
             row_growth: Growth::default(),
             changed_row_bytes: 0,
             cluster: None,
@@ -260,6 +263,10 @@ impl AppliedState {
     /// # Errors
     /// After [`Halt::Panicked`] the state may be half changed, and must be restored.
     pub(super) fn apply(&mut self, index: Index, prepared: PreparedEntry<'_>) -> Result<Option<EntryOutcome>, Halt> {
+        // The leader has not fitted older entries to the memory that this node has now.
+        if index <= self.lookahead.history_end {
+            self.memory_check.leaves_room(self.handles.effects.timer_bytes()).or(Err(Halt::OutOfMemory { index }))?;
+        }
         let PreparedEntry { entry, run } = prepared;
         let mut outcome = None;
         match &entry.payload {

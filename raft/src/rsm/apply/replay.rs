@@ -318,7 +318,7 @@ fn unfit_for(halt: Halt) -> Unfit {
             StartRefusal::OtherReplies { calls: format!("entry {index}, which panics: {command}") }
         }
         Halt::Version { reason, .. } | Halt::Upgrade { reason, .. } => StartRefusal::Raise(reason),
-        Halt::Unknown { .. } | Halt::Unreadable(_) => return Unfit::Fails(halt.into()),
+        Halt::Unknown { .. } | Halt::Unreadable(_) | Halt::OutOfMemory { .. } => return Unfit::Fails(halt.into()),
     })
 }
 

@@ -20,6 +20,7 @@ use super::log::EventLog;
 use super::tasks::StoredTask;
 use super::timers::{Queue, Timers, UnrunnableTimers};
 use crate::rsm::InvalidInput;
+use crate::rsm::memory::check::MemoryCheck;
 use crate::rules;
 use crate::services::raft::Index;
 
@@ -28,11 +29,6 @@ const PIECE_BYTES: usize = 64 << 10;
 
 /// Timers and tasks of this size are dropped before a restore reads those that replace them.
 const KEPT_DURING_RESTORE_BYTES_MAX: u64 = 1 << 20;
-
-/// After each step of this size, a restore makes sure that it could still allocate that much. An ordinary allocation
-/// that fails aborts the process, without a word on what to do.
-const MEMORY_CHECK_STEP_BYTES: u64 = 1 << 20;
-const MEMORY_CHECK_BYTES: usize = 4 << 20;
 
 /// How many records of each kind follow the header of a snapshot.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -162,18 +158,13 @@ impl EffectsHeader {
     /// Reads the timers and events that this header counts, from the records that follow it.
     pub(in crate::rsm) fn read(&self, snapshot: &mut dyn Read) -> io::Result<SavedEffects> {
         let mut timers = Timers::default();
-        let mut checked_bytes = 0;
+        let mut memory_check = MemoryCheck::default();
         self.read_calls(snapshot, &mut |saved| {
             match saved {
                 SavedCall::Timer { queue, due_ms, key, call } => timers.set(&key, queue, due_ms, &call),
                 SavedCall::Task(task) => timers.tasks.insert(task),
             }
-            let bytes = timers.bytes() + timers.tasks.bytes();
-            if bytes >= checked_bytes + MEMORY_CHECK_STEP_BYTES {
-                checked_bytes = bytes;
-                check_free_memory()?;
-            }
-            Ok(())
+            Ok(memory_check.leaves_room(timers.bytes() + timers.tasks.bytes())?)
         })?;
         let Some(header) = &self.events else { return Ok(SavedEffects { timers, events: None }) };
         let mut events = Events::beginning_at(header.beginning);
@@ -258,14 +249,6 @@ impl EffectsHeader {
         ];
         counts.into_iter().flat_map(|(queue, count)| (0..count).map(move |_| queue))
     }
-}
-
-fn check_free_memory() -> io::Result<()> {
-    let mut probe = Vec::<u8>::new();
-    probe.try_reserve_exact(MEMORY_CHECK_BYTES)?;
-    // The compiler may otherwise leave out an allocation that nothing uses.
-    std::hint::black_box(&probe);
-    Ok(())
 }
 
 fn is_zero(count: &u64) -> bool {

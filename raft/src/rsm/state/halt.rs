@@ -23,6 +23,8 @@ pub(in crate::rsm) enum Halt {
     Differs(Mismatch),
     /// A row cannot be read from the disk.
     Unreadable(Box<StorageError>),
+    /// The timers and tasks of a replay leave no memory for an entry.
+    OutOfMemory { index: Index },
 }
 
 impl Halt {
@@ -44,6 +46,7 @@ impl From<Halt> for FatalError {
                 Self::Command { index, reason }
             }
             Halt::Unreadable(damage) => Self::Disk(damage.into()),
+            Halt::OutOfMemory { index } => Self::OutOfMemory { index },
             Halt::Panicked { index, command } => Self::CommandPanicked { index, command },
             Halt::Differs(Mismatch { check, quorum, calls }) => {
                 tracing::error!("this node has other replies than the majority for {calls}");

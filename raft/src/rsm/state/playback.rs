@@ -118,6 +118,9 @@ impl From<Halt> for PlaybackError {
                 Self::Differs(format!("gives other replies than the nodes for {}", mismatch.calls))
             }
             Halt::Unreadable(error) => Self::Disk(error.to_string()),
+            Halt::OutOfMemory { index } => {
+                Self::Stopped { revision: index, reason: "its timers and tasks do not fit into memory".to_owned() }
+            }
         }
     }
 }

@@ -196,11 +196,12 @@ async fn a_then_that_fills_a_map_waits_at_the_quota_until_data_is_deleted() {
     assert_all_run(&mut site.machines);
 }
 
+/// Fills a node with tasks, and ends it by `signal`. Then starts it with too little memory, and with just enough.
+/// Returns the error of the first start.
+///
 /// Without a quota, tasks may take half of the memory. That is 128 MiB here, of which two copies would not fit.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: fills the memory"]
-async fn a_restore_needs_no_second_copy_of_the_tasks_and_says_when_memory_is_missing() {
-    let mut site = Site::start(1, &["--quota-bytes=0", "--snapshot-ratio=1"]).await;
+async fn restart_with_less_memory(snapshots: &str, signal: &str) -> String {
+    let mut site = Site::start(1, &["--quota-bytes=0", snapshots]).await;
     let with_memory = |mib: u64| Program::Small(binary("backlog"), mib << 20);
     site.machines.program = with_memory(320);
     site.restart().await;
@@ -209,7 +210,7 @@ async fn a_restore_needs_no_second_copy_of_the_tasks_and_says_when_memory_is_mis
     site.pause("backlog.charge", None).await;
     site.problem(&["tasks of `backlog.charge`", "wait for memory"]).await;
     site.print_memory("at the limit");
-    site.machines.process(1).signal("TERM").await;
+    site.machines.process(1).signal(signal).await;
     site.machines.exited(1).await;
 
     let options = Vec::from_iter(site.options.iter().map(String::as_str));
@@ -222,4 +223,18 @@ async fn a_restore_needs_no_second_copy_of_the_tasks_and_says_when_memory_is_mis
     catch_up(&mut site.machines).await;
     site.print_memory("after the start");
     site.assert_serves().await;
+    error
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: fills the memory"]
+async fn a_restore_needs_no_second_copy_of_the_tasks_and_says_when_memory_is_missing() {
+    println!("{}", restart_with_less_memory("--snapshot-ratio=1", "TERM").await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: fills the memory"]
+async fn a_replay_of_the_log_says_when_memory_is_missing() {
+    let error = restart_with_less_memory("--snapshot-log-bytes=0", "KILL").await;
+    assert!(error.contains("the log cannot be applied"), "{error}");
 }
