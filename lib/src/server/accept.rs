@@ -57,7 +57,7 @@ pub(super) async fn accept_connections<L: Listener>(listener: &L, state: &Server
             Ok((socket, info)) => match add() {
                 Some(open) => {
                     let size = receive_buffer::size_for(limits.connection_bytes, connections.len());
-                    let socket = Socket::new::<L>(socket, open.connection.clone(), limits.write_timeout, size);
+                    let socket = Socket::new::<L>(socket, &open, limits.write_timeout, size);
                     if let Some(worker) = pool.pick_worker() {
                         // The socket was accepted on this runtime, and must register with the worker's.
                         open.connection.note_move();

@@ -2,6 +2,7 @@
 
 mod buffers;
 pub(crate) mod descriptors;
+mod drain;
 #[cfg(feature = "grpc")]
 mod flush;
 pub(super) mod listener;

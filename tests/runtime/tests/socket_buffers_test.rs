@@ -15,6 +15,10 @@ use crate::common::soon;
 /// The system takes a reply of this size at once, and a small receive buffer does not.
 const REPLY_BYTES: usize = 20_000;
 
+/// Only a test that skips time reaches these.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(3_600);
+
 #[traitwire::service]
 trait Sink: Send + Sync {
     async fn swallow(&self, text: String) -> RpcResult<()>;
@@ -102,14 +106,31 @@ async fn a_last_reply_waits_for_its_reader_but_only_until_the_timeout() {
     assert_reset(call_without_reading(impatient, "connection: close\r\n").await).await;
 }
 
-#[tokio::test]
-async fn a_connection_that_ends_for_being_idle_leaves_no_unsent_bytes() {
-    const IDLE_TIME: Duration = Duration::from_secs(3_600);
-    let socket = call_without_reading(start(Limits::default().header_timeout(IDLE_TIME)).await, "").await;
+/// Makes a call, and lets the server end the connection for being idle, with a part of the reply unsent.
+async fn idle_until_ended(address: SocketAddr) -> TcpStream {
+    let socket = call_without_reading(address, "").await;
+    skip(IDLE_TIMEOUT).await;
+    socket
+}
+
+async fn skip(time: Duration) {
     tokio::time::pause();
-    tokio::time::advance(IDLE_TIME).await;
+    tokio::time::advance(time).await;
     tokio::time::resume();
-    assert_reset(socket).await;
+    // The tasks whose time is over run before this wakes up.
+    tokio::time::sleep(Duration::from_millis(5)).await;
+}
+
+#[tokio::test]
+async fn the_reply_on_a_connection_that_has_ended_waits_but_only_until_the_timeout() {
+    let address = start(Limits::default().header_timeout(IDLE_TIMEOUT).write_timeout(WRITE_TIMEOUT)).await;
+
+    let mut late = idle_until_ended(address).await;
+    assert!(soon(late.read_to_end(&mut Vec::new())).await.unwrap() > REPLY_BYTES);
+
+    let deaf = idle_until_ended(address).await;
+    skip(WRITE_TIMEOUT).await;
+    assert_reset(deaf).await;
 }
 
 #[tokio::test]

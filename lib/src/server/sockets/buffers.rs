@@ -1,7 +1,7 @@
 //! The system calls that bound the buffers of a TCP socket. Linux charges those to the cgroup of the process, and no
 //! budget of the server counts them. Other systems keep their defaults.
 
-pub(super) use self::system::{discard_unsent, limit_received, limit_unsent, poll_sent};
+pub(super) use self::system::{discard_unsent, duplicate, has_unsent, limit_received, limit_unsent, poll_sent};
 
 #[cfg(target_os = "linux")]
 mod system {
@@ -48,10 +48,15 @@ mod system {
     }
 
     /// With a limit of one unsent byte, a socket is writable only if it has none. One that has failed has none either.
-    fn has_unsent(socket: &TcpStream) -> bool {
+    pub(in crate::server) fn has_unsent(socket: &TcpStream) -> bool {
         let mut sockets = [PollFd::new(socket, PollFlags::OUT)];
         SockRef::from(socket).set_tcp_notsent_lowat(1).is_ok()
             && poll(&mut sockets, Some(&Timespec { tv_sec: 0, tv_nsec: 0 })) == Ok(0)
+    }
+
+    /// Another handle, which keeps the socket open.
+    pub(in crate::server) fn duplicate(socket: &TcpStream) -> io::Result<std::net::TcpStream> {
+        SockRef::from(socket).try_clone().map(Into::into)
     }
 
     fn log_failure(result: io::Result<()>) {
@@ -63,6 +68,7 @@ mod system {
 
 #[cfg(not(target_os = "linux"))]
 mod system {
+    use std::io;
     use std::task::{Context, Poll};
 
     use tokio::net::TcpStream;
@@ -76,4 +82,12 @@ mod system {
     }
 
     pub(in crate::server) fn discard_unsent(_: &TcpStream) {}
+
+    pub(in crate::server) fn has_unsent(_: &TcpStream) -> bool {
+        false
+    }
+
+    pub(in crate::server) fn duplicate(_: &TcpStream) -> io::Result<std::net::TcpStream> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 }

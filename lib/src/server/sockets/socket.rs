@@ -11,10 +11,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::buffers;
 use super::listener::Listener;
 use super::receive_buffer::PendingSize;
-use super::table::Connection;
+use super::table::{Connection, Connections, OpenConnection};
+use super::{buffers, drain};
 
 /// How many bytes a caller must read within the time for a write. A few bytes now and then do not count as progress.
 const PROGRESS_BYTES: usize = 64 << 10;
@@ -33,6 +33,7 @@ const JOINED_BYTES_MAX: usize = 512;
 pub(in crate::server) struct Socket<S> {
     socket: S,
     connection: Arc<Connection>,
+    all_connections: Arc<Connections>,
     write_timeout: Duration,
     /// Set while the caller does not read.
     stall: Option<Stall>,
@@ -58,7 +59,7 @@ impl<S> Socket<S> {
     /// Wraps a socket that a listener `L` has accepted. Without `receive_bytes`, the system sizes its receive buffer.
     pub(in crate::server) fn new<L: Listener<Connection = S>>(
         mut socket: S,
-        connection: Arc<Connection>,
+        open: &OpenConnection,
         write_timeout: Duration,
         receive_bytes: Option<usize>,
     ) -> Self {
@@ -67,7 +68,8 @@ impl<S> Socket<S> {
         }
         Self {
             socket,
-            connection,
+            connection: Arc::clone(&open.connection),
+            all_connections: Arc::clone(&open.all),
             write_timeout,
             stall: None,
             is_closing: false,
@@ -147,15 +149,22 @@ impl<S> Socket<S> {
     }
 }
 
-/// However a connection ends, the system keeps none of its bytes. Only a server that stops leaves them to it: no caller
-/// can repeat that, and the last replies may still arrive.
+/// However a connection ends, its unsent bytes stay within the limits of the server.
 impl<S> Drop for Socket<S> {
     fn drop(&mut self) {
-        if !self.connection.is_server_stopping.load(Ordering::Relaxed)
-            && let Some(tcp) = (self.tcp_socket)(&mut self.socket)
-        {
-            buffers::discard_unsent(tcp);
+        // A server that stops leaves them to the system, so that the last replies may still arrive.
+        if self.connection.is_server_stopping.load(Ordering::Relaxed) {
+            return;
         }
+        let Some(tcp) = (self.tcp_socket)(&mut self.socket) else { return };
+        if self.connection.is_aborted() {
+            return buffers::discard_unsent(tcp);
+        }
+        let deadline = match &self.stall {
+            Some(stall) => stall.timer.deadline(),
+            None => stall_deadline(self.write_timeout),
+        };
+        drain::keep_until_sent(tcp, deadline, &self.all_connections);
     }
 }
 
@@ -301,7 +310,6 @@ mod tests {
 
     use super::*;
     use crate::server::sockets::listener::ConnectionInfo;
-    use crate::server::sockets::table::Connections;
 
     struct Buffered;
 
@@ -317,8 +325,7 @@ mod tests {
     async fn a_reply_in_the_buffer_of_a_lower_layer_is_unread() {
         let open = Connections::new().add(1).unwrap();
         let (ours, _theirs) = duplex(1);
-        let mut socket =
-            Socket::new::<Buffered>(BufWriter::new(ours), Arc::clone(&open.connection), Duration::from_secs(1), None);
+        let mut socket = Socket::new::<Buffered>(BufWriter::new(ours), &open, Duration::from_secs(1), None);
         socket.write_all(b"reply").await.unwrap();
         assert!(socket.flush().now_or_never().is_none());
         assert!(!open.connection.is_idle());

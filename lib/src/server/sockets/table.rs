@@ -114,7 +114,7 @@ pub(in crate::server) enum CloseRequest {
 pub(in crate::server) struct OpenConnection {
     id: u64,
     pub(in crate::server) connection: Arc<Connection>,
-    all: Arc<Connections>,
+    pub(super) all: Arc<Connections>,
 }
 
 /// Marks a request as active until this is dropped.
@@ -147,6 +147,11 @@ impl Connections {
             }
         }
         Some(self.insert(&mut open))
+    }
+
+    /// Adds a connection that takes the place of one that is ending, whatever the limit.
+    pub(super) fn add_successor(self: &Arc<Self>) -> OpenConnection {
+        self.insert(&mut self.open())
     }
 
     fn insert(self: &Arc<Self>, open: &mut HashMap<u64, Arc<Connection>>) -> OpenConnection {
