@@ -8,21 +8,22 @@
 //! Each task that works for callers is paced as a whole, by [`run`]. Loops that do much in one poll also ask by
 //! themselves, and those that serve one request after another call [`yield_if_long`] before each.
 //!
-//! A pause ends at any place in the queue of tasks, so those that take long would keep taking the next turn. They
-//! therefore [give way](Standing) to the others.
-//!
 //! A runtime with several threads needs none of this, since its tasks can move.
+
+mod weight;
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+
+use self::weight::Standing;
+pub(super) use self::weight::Weight;
 
 /// A heartbeat waits for a turn at each of two nodes, and an election begins after 200 ms.
 const TURN: Duration = Duration::from_millis(40);
@@ -38,9 +39,8 @@ const ROUNDS: usize = 4;
 /// The runtime that should end a pause may no longer be driven, while another one uses its thread.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// A caller is *heavy* after a poll that has taken this long, until its tasks have had [`LIGHT_POLLS`] shorter ones.
+/// A poll that has taken this long counts against the [`Weight`] of its caller.
 const HEAVY_POLL: Duration = Duration::from_millis(4);
-const LIGHT_POLLS: u8 = 64;
 
 thread_local! {
     static TURN_NUMBER: Cell<u64> = const { Cell::new(0) };
@@ -134,7 +134,7 @@ pub(super) fn run<F: Future>(
         }
         ready!(poll_turn(context));
         let turn = TURN_NUMBER.get();
-        if weight.is_heavy() && standing.gives_way_in(turn) {
+        if standing.gives_way_in(turn, weight.class()) {
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
@@ -147,47 +147,6 @@ pub(super) fn run<F: Future>(
         }
         polled
     })
-}
-
-/// Whether a caller is heavy. The tasks of a connection share this, because one change can wake a thousand of them, and
-/// each would show only in its own turn that it takes long.
-#[derive(Default)]
-pub(super) struct Weight {
-    /// This is only a hint, so a lost update does no harm.
-    light_polls_left: AtomicU8,
-}
-
-impl Weight {
-    #[inline]
-    fn is_heavy(&self) -> bool {
-        self.light_polls_left.load(Ordering::Relaxed) > 0
-    }
-
-    #[inline]
-    fn note_poll(&self, was_heavy: bool) {
-        let left = self.light_polls_left.load(Ordering::Relaxed);
-        self.light_polls_left.store(if was_heavy { LIGHT_POLLS } else { left.saturating_sub(1) }, Ordering::Relaxed);
-    }
-}
-
-/// Whether a task of a heavy caller goes behind all other ready ones when a turn begins.
-#[derive(Default)]
-struct Standing {
-    last_heavy_turn: u64,
-    last_asked_turn: u64,
-}
-
-impl Standing {
-    fn after_heavy_poll(turn: u64) -> Self {
-        Self { last_heavy_turn: turn, last_asked_turn: turn }
-    }
-
-    /// Returns `true` at most once in a turn. All give way only in every second turn, so that light callers cannot
-    /// starve them. In the others, those do that have just had a turn.
-    fn gives_way_in(&mut self, turn: u64) -> bool {
-        let is_new = std::mem::replace(&mut self.last_asked_turn, turn) != turn;
-        is_new && (turn.is_multiple_of(2) || turn == self.last_heavy_turn + 1)
-    }
 }
 
 /// The work of one [`count`]. Its time counts when it ends, also by a panic.
@@ -230,14 +189,14 @@ pub(super) fn yield_if_long() -> impl Future<Output = ()> {
 
 /// The same for work that has a task of its own.
 pub(crate) async fn paced<F: Future + ?Sized>(is_peer: bool, mut future: Pin<Box<F>>) -> F::Output {
-    run(|| is_peer, &Weight::default(), Pin::new(&mut future)).await
+    run(|| is_peer, &Weight::light(), Pin::new(&mut future)).await
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
     use std::sync::Arc;
-    use std::sync::atomic::AtomicUsize;
+    use std::sync::atomic::{AtomicUsize, Ordering};
 
     use futures_util::FutureExt;
 
@@ -285,55 +244,46 @@ mod tests {
         assert_eq!(ended.await, Ok(false), "it has run during the pause");
     }
 
-    /// Spawns the tasks of a caller, which each work for `time` in every poll, and returns the count of those polls.
-    fn keep_busy(task_count: usize, time: Duration) -> Arc<AtomicUsize> {
-        let polls = Arc::new(AtomicUsize::new(0));
-        let weight = Arc::new(Weight::default());
-        for _ in 0..task_count {
-            let polls = polls.clone();
-            let weight = weight.clone();
-            let mut work = poll_fn(move |context| {
-                add(time);
-                polls.fetch_add(1, Ordering::Relaxed);
-                context.waker().wake_by_ref();
-                Poll::<()>::Pending
-            });
-            tokio::spawn(async move { run(|| false, &weight, Pin::new(&mut work)).await });
-        }
-        polls
+    /// Spawns a task of a caller, which works for `time` in every poll, and counts those in `polls`.
+    fn keep_busy(weight: Arc<Weight>, time: Duration, polls: Arc<AtomicUsize>) {
+        let mut work = poll_fn(move |context| {
+            add(time);
+            polls.fetch_add(1, Ordering::Relaxed);
+            context.waker().wake_by_ref();
+            Poll::<()>::Pending
+        });
+        tokio::spawn(async move { run(|| false, &weight, Pin::new(&mut work)).await });
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_light_caller_waits_for_two_turns_however_many_tasks_a_heavy_one_has() {
-        let heavy_polls = keep_busy(100, TURN);
-        let light_polls = keep_busy(1, Duration::ZERO);
+    /// The most turns for which a light caller waits beside 100 tasks that take a turn in each poll.
+    async fn longest_wait_beside(weight_of_task: impl Fn() -> Arc<Weight>) -> usize {
+        let heavy_polls = Arc::new(AtomicUsize::new(0));
+        let light_polls = Arc::new(AtomicUsize::new(0));
+        for _ in 0..100 {
+            keep_busy(weight_of_task(), TURN, heavy_polls.clone());
+        }
+        keep_busy(Arc::new(Weight::light()), Duration::ZERO, light_polls.clone());
+        let mut longest = 0;
         while heavy_polls.load(Ordering::Relaxed) < 50 {
             let light_before = light_polls.load(Ordering::Relaxed);
             let heavy_before = heavy_polls.load(Ordering::Relaxed);
             while light_polls.load(Ordering::Relaxed) == light_before {
-                assert!(heavy_polls.load(Ordering::Relaxed) <= heavy_before + 2);
+                longest = longest.max(heavy_polls.load(Ordering::Relaxed) - heavy_before);
                 tokio::task::yield_now().await;
             }
         }
+        longest
     }
 
-    #[test]
-    fn a_heavy_task_gives_way_after_its_own_turn_and_in_every_second_one() {
-        let mut standing = Standing::after_heavy_poll(2);
-        for (turn, expected) in [(2, false), (3, true), (3, false), (4, true), (4, false), (5, false), (6, true)] {
-            assert_eq!(standing.gives_way_in(turn), expected, "{turn}");
-        }
+    #[tokio::test(start_paused = true)]
+    async fn a_light_caller_waits_for_two_turns_however_many_tasks_a_heavy_one_has() {
+        let shared = Arc::new(Weight::of_new_connection());
+        assert!(longest_wait_beside(|| shared.clone()).await <= 2);
     }
 
-    #[test]
-    fn a_caller_is_light_again_after_enough_short_polls() {
-        let weight = Weight::default();
-        weight.note_poll(true);
-        for _ in 0..LIGHT_POLLS {
-            assert!(weight.is_heavy());
-            weight.note_poll(false);
-        }
-        assert!(!weight.is_heavy());
+    #[tokio::test(start_paused = true)]
+    async fn a_light_caller_waits_for_four_turns_however_many_new_ones_are_heavy() {
+        assert!(longest_wait_beside(|| Arc::new(Weight::of_new_connection())).await <= 4);
     }
 
     #[tokio::test(flavor = "multi_thread")]

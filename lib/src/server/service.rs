@@ -126,7 +126,7 @@ where
 async fn respond(state: &ServerState, request: Request<Body>) -> Response<Body> {
     let source = RequestSource { address: LocalAddress::Unknown, connection: None, extensions: None };
     let is_peer = find_header(request.headers(), &PEER).is_some();
-    pace::run(|| is_peer, &pace::Weight::default(), pin!(protocols::router::respond(state, source, request))).await
+    pace::run(|| is_peer, &pace::Weight::light(), pin!(protocols::router::respond(state, source, request))).await
 }
 
 impl fmt::Debug for HttpService {

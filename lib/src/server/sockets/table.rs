@@ -253,7 +253,7 @@ impl Connection {
             is_quiet: AtomicBool::new(false),
             is_released: AtomicBool::new(false),
             has_moved: AtomicBool::new(false),
-            weight: Weight::default(),
+            weight: Weight::of_new_connection(),
             is_aborted: AtomicBool::new(false),
             is_server_stopping: AtomicBool::new(false),
             close_requested: Notify::new(),
