@@ -13,11 +13,11 @@ mod budget;
 
 use std::sync::Arc;
 
-#[cfg(feature = "server")]
-pub(crate) use self::budget::without_spare_room;
 pub(crate) use self::budget::{Budget, Holding, Reservation};
 #[cfg(feature = "server")]
 pub(crate) use self::budget::{NoRoom, Shortage, UNCOUNTED_BYTES};
+#[cfg(feature = "server")]
+pub(crate) use self::budget::{bytes_without_spare_room, without_spare_room};
 use crate::error::{RpcError, RpcResult};
 
 /// The budgets that the calls of one caller draw on: those of all clients, of the peers, or of one IP address.

@@ -31,12 +31,16 @@ pub(crate) const UNCOUNTED_BYTES: usize = 1 << 10;
 /// Shrinks the buffer of a message if much of it is unused. A message is counted by its length, so it must not hold
 /// much more memory than that.
 pub(crate) fn without_spare_room(mut message: Vec<u8>) -> Vec<u8> {
-    // Shrinking may copy. That pays for a small buffer only if it is half empty.
-    let spare_bytes_max = if message.len() <= SMALL_BYTES { message.len() } else { message.len() / 8 };
-    if message.capacity() > message.len() + spare_bytes_max + UNCOUNTED_BYTES {
+    // Shrinking may copy, which does not pay for a little room.
+    if message.capacity() > message.len() + message.len() / 8 + UNCOUNTED_BYTES {
         message.shrink_to_fit();
     }
     message
+}
+
+/// The same for bytes, unless others share their buffer.
+pub(crate) fn bytes_without_spare_room(message: Bytes) -> Bytes {
+    if message.is_unique() { without_spare_room(message.into()).into() } else { message }
 }
 
 /// What a budget is for.
@@ -410,5 +414,15 @@ mod tests {
         assert!(budget.reserve(usize::MAX).is_err() && one.grow(usize::MAX).is_err());
         drop(one);
         assert_eq!(budget.used(), 0);
+    }
+
+    #[test]
+    fn a_message_keeps_little_room_beyond_its_length() {
+        for (len, capacity, expected) in [(100, 1_000, 1_000), (3_900, 5_000, 5_000), (3_900, 7_800, 3_900)] {
+            let mut message = Vec::with_capacity(capacity);
+            message.resize(len, b'x');
+            let kept = Vec::from(bytes_without_spare_room(message.into()));
+            assert_eq!((kept.len(), kept.capacity()), (len, expected));
+        }
     }
 }

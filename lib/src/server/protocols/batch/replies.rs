@@ -12,7 +12,7 @@ use traitwire_schema::MethodDescriptor;
 
 use crate::error::{RpcError, RpcResult};
 use crate::jsonrpc::{self, ErrorObject, RequestId};
-use crate::memory::{Reservation, UNCOUNTED_BYTES};
+use crate::memory::{Reservation, UNCOUNTED_BYTES, bytes_without_spare_room, without_spare_room};
 use crate::server::state::{ServerState, reply_too_large};
 use crate::stream::StreamSlot;
 
@@ -180,13 +180,15 @@ impl ReplyWriter {
         self.write_separator();
         jsonrpc::write_result_begin(&mut self.out, id, result.len());
         if result.len() < RESULT_CHUNK_BYTES {
+            // Without room for the closing brace, that would double a buffer that the result has just filled.
+            self.out.reserve(result.len() + 1);
             self.out.extend_from_slice(&result);
         } else {
             // `admit` has flushed `out`, so nearly all of the reservation is for the result.
             let reservation = self.reservation.take();
             let out = std::mem::take(&mut self.out).into();
             self.push(out, None);
-            self.push(result, reservation);
+            self.push(bytes_without_spare_room(result), reservation);
         }
         jsonrpc::write_result_end(&mut self.out);
         if self.out.len() >= CHUNK_BYTES {
@@ -271,7 +273,7 @@ impl ReplyWriter {
     /// Turns what has been written into a chunk.
     fn flush(&mut self) {
         if !self.out.is_empty() {
-            let out = std::mem::take(&mut self.out);
+            let out = without_spare_room(std::mem::take(&mut self.out));
             let reservation = self.reservation.take();
             self.push(out.into(), reservation);
         }
@@ -327,7 +329,7 @@ impl ReplyWriter {
             return Answer::Empty;
         }
         if self.chunks.is_empty() {
-            let out = Bytes::from(std::mem::take(&mut self.out));
+            let out = Bytes::from(without_spare_room(std::mem::take(&mut self.out)));
             return Answer::Whole(match self.reservation.take() {
                 Some(reservation) => reservation.attach_to(out),
                 None => out,
