@@ -174,7 +174,10 @@ impl Budget {
             }
             if is_late {
                 let left = allowance.budget;
-                return Err(ReplyErr::Exhausted(format!("the commands under way take the {left} bytes that are left")));
+                return Err(ReplyErr::Exhausted(format!(
+                    "the commands under way take the {left} bytes that are left of the quota, the memory or the disk: \
+                     try again later"
+                )));
             }
             is_first_measurement = false;
         }
