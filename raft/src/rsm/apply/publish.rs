@@ -26,6 +26,8 @@ impl Applier {
         self.handles.effects.note_changes(state.position.change_count);
 
         let mut summary = self.status.summary();
+        // A command no longer counts as in flight once it has its reply. The quota must know its bytes by then.
+        summary.snapshots.unsaved_log_bytes = self.snapshotter.unsaved_log_bytes();
         summary.state.versions.clone_from(&state.versions);
         summary.state.failed_upgrade.clone_from(&state.failed_upgrade);
         summary.state.is_used = state.position.is_used;

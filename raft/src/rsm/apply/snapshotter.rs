@@ -198,6 +198,11 @@ impl Snapshotter {
         self.newest.index
     }
 
+    /// The bytes of the commands that no saved snapshot has.
+    pub(super) fn unsaved_log_bytes(&self) -> u64 {
+        (self.log.since_snapshot + self.log.in_unsaved_snapshots) as u64
+    }
+
     pub(super) fn is_saving(&self) -> bool {
         self.saving.is_some()
     }
@@ -303,7 +308,7 @@ impl Snapshotter {
         }
         SnapshotSummary {
             needs,
-            unsaved_log_bytes: (self.log.since_snapshot + self.log.in_unsaved_snapshots) as u64,
+            unsaved_log_bytes: self.unsaved_log_bytes(),
             saved_extra_bytes: self.newest.extras.bytes,
             saved_key_bytes: self.newest.extras.key_bytes,
             saved_calendar: self.newest.extras.calendar,
