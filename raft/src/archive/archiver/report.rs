@@ -63,9 +63,18 @@ impl Archiver<'_> {
         let send_to = async |url: String| {
             let node = BackupStub::new(self.nodes.client(&url));
             let sent_ms = self.nodes.sources.borrow().clock_of(&url, Instant::now());
-            let _ = node.report_archive(ArchiveReport { sent_ms, ..report.clone() }).await;
+            node.report_archive(ArchiveReport { sent_ms, ..report.clone() }).await.is_ok()
         };
+        let fork = self.last_fork.get();
         let urls = self.nodes.answering(self.with_followed(|followed| followed.cluster_id));
-        join_all(urls.into_iter().map(send_to)).await;
+        let is_received = join_all(urls.into_iter().map(send_to)).await.contains(&true);
+        if is_received && fork > self.reported_fork.get() {
+            self.reported_fork.set(fork);
+            self.tidy_now.notify_one();
+        }
+    }
+
+    pub(super) fn has_unreported_fork(&self) -> bool {
+        self.last_fork.get() > self.reported_fork.get()
     }
 }

@@ -44,6 +44,8 @@ pub(super) struct Archiver<'a> {
     pub(super) stocktaking: Mutex<()>,
     pub(super) last_gap: Cell<Option<Instant>>,
     pub(super) last_fork: Cell<Option<Instant>>,
+    /// What `last_fork` was in the last report that a node has received.
+    pub(super) reported_fork: Cell<Option<Instant>>,
     /// Why the log or a backup cannot be saved, until that has worked again.
     pub(super) log_problem: RefCell<Option<String>>,
     pub(super) backup_problem: RefCell<Option<String>>,
@@ -80,6 +82,7 @@ impl<'a> Archiver<'a> {
             stocktaking: Mutex::new(()),
             last_gap: Cell::new(None),
             last_fork: Cell::new(None),
+            reported_fork: Cell::new(None),
             log_problem: RefCell::new(None),
             backup_problem: RefCell::new(None),
             backup_may_be_due: Notify::new(),

@@ -66,11 +66,12 @@ impl Archiver<'_> {
 
     async fn keep_record(&self) -> Result<(), ArchiveError> {
         let stock = self.take_stock(Reading::Changed).await?;
-        // After a kill, the next archiver knows of a fork only because the record does not name it yet. So the nodes
-        // must have heard of it first.
-        if self.last_fork.get().is_some() {
+        if self.has_unreported_fork() {
             self.send(&self.report(stock.as_ref())).await;
         }
+        // After a kill, the next archiver knows of a fork only because the record does not name it yet. So a node must
+        // have heard of it first.
+        let stock = stock.filter(|_| !self.has_unreported_fork());
         // While no node answers, the files of the last history still grow older.
         let history = stock.map(|stock| stock.run.history).or_else(|| self.recorded_history());
         let list = self.with_files(move |archive| {

@@ -61,9 +61,9 @@ pub struct Outcome {
 /// The incidents of a seed. Consecutive seeds begin with each kind in turn.
 pub fn draw(seed: u64) -> Vec<Incident> {
     let mut random = fastrand::Rng::with_seed(seed);
-    let first = (0..2).map(|place| (2 * seed as usize + place) % Incident::ALL.len());
-    let others = (2..INCIDENTS).map(|_| random.usize(..Incident::ALL.len()));
-    first.chain(others).map(|place| Incident::ALL[place]).collect()
+    let first = (0..2).map(|place| (2 * seed as usize + place) % Incident::MIXABLE.len());
+    let others = (2..INCIDENTS).map(|_| random.usize(..Incident::MIXABLE.len()));
+    first.chain(others).map(|place| Incident::MIXABLE[place]).collect()
 }
 
 /// Runs these incidents, with the random choices of a seed.

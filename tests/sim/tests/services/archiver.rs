@@ -24,6 +24,13 @@ fn an_archive_restores_all_that_it_claims_and_lacks_only_the_last_seconds() {
 }
 
 #[test]
+fn the_nodes_hear_of_a_fork_after_lost_reports_and_a_kill_of_the_archiver() {
+    for seed in 1..=3 {
+        assert_eq!(run(seed, &[Incident::UnreportedFork], None).violation, None, "seed {seed}");
+    }
+}
+
+#[test]
 fn mangled_files_cause_no_panic_and_no_wrong_state() {
     let copies = if is_long() { 10_000 } else { 500 };
     let outcome = fuzz(1, &[Incident::ShortSeries, Incident::Rewind], copies);

@@ -62,11 +62,14 @@ pub enum Incident {
     StoppedArchiver,
     /// `backup --keep 1` runs in the directory of the archive.
     ShortSeries,
+    /// A [`Self::Rewind`], after which the archiver is killed before any report has reached a node. It needs an
+    /// intact `archive.json`.
+    UnreportedFork,
 }
 
 impl Incident {
-    /// All of them.
-    pub const ALL: &[Self] = &[
+    /// Those that can follow each other in any order.
+    pub const MIXABLE: &[Self] = &[
         Self::DeadNode,
         Self::FrozenNode,
         Self::FullNode,
@@ -130,6 +133,7 @@ impl Scene {
             }
             Incident::StoppedArchiver => self.stop_archiver_in_trouble().await,
             Incident::ShortSeries => self.run_short_series().await,
+            Incident::UnreportedFork => self.lose_reports_of_fork().await,
         }
     }
 
@@ -198,6 +202,19 @@ impl Scene {
             self.pass(seconds(1)).await?;
         }
         Ok(())
+    }
+
+    async fn lose_reports_of_fork(&mut self) -> Result<(), Violation> {
+        self.links.traffic.lock().drops_reports = true;
+        self.rewind().await?;
+        self.start_archiver();
+        self.await_claim().await?;
+        self.kill_archiver();
+        self.links.traffic.lock().drops_reports = false;
+        self.start_archiver();
+        self.await_claim().await?;
+        let report = self.links.traffic.lock().last_report.clone();
+        ensure(report.fork_age_ms.is_some(), Rule::Archive, || format!("no alert in {report:?}"))
     }
 
     async fn give_up_restore(&mut self) -> Result<(), Violation> {

@@ -36,6 +36,8 @@ pub(super) struct Traffic {
     pub(super) source: Option<NodeId>,
     pub(super) claims: Vec<Claim>,
     pub(super) last_report: ArchiveReport,
+    /// Whether reports get lost on their way.
+    pub(super) drops_reports: bool,
 }
 
 #[derive(Clone)]
@@ -160,6 +162,9 @@ impl Backup for Link {
                 traffic.claims.push(Claim { reach, at: Instant::now(), files: self.links.store.copy() });
             }
             traffic.last_report = report;
+            if traffic.drops_reports {
+                return Err(RpcError::unavailable("the connection broke"));
+            }
         }
         self.call(|node| async move { node.report_archive(report).await }).await.map(drop)
     }
