@@ -298,9 +298,10 @@ impl Reservation {
         self.bytes
     }
 
-    /// Ties the reservation to `bytes`: it ends when their last part is dropped, wherever that happens.
+    /// Ties the reservation to `bytes`: it ends when their last part is dropped, wherever that happens. They give
+    /// up their spare room, which is not reserved.
     pub(crate) fn attach_to(self, bytes: Bytes) -> Bytes {
-        Bytes::from_owner(ReservedBytes { bytes, _reservation: self })
+        Bytes::from_owner(ReservedBytes { bytes: bytes_without_spare_room(bytes), _reservation: self })
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::error::RpcResult;
-use crate::memory::{Budget, Holding, without_spare_room};
+use crate::memory::{Budget, Holding};
 
 /// Room for about 24 copies of a node's metrics.
 const UNREAD_BYTES_MAX: usize = 4 << 20;
@@ -21,6 +21,6 @@ impl UnreadPages {
     /// Charges a page until its last part has been written.
     pub(in crate::server) fn hold(&self, page: Vec<u8>) -> RpcResult<Bytes> {
         let reservation = self.0.reserve(self.0.counted_size(page.len()))?;
-        Ok(reservation.attach_to(without_spare_room(page).into()))
+        Ok(reservation.attach_to(page.into()))
     }
 }

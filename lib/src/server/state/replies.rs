@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::ServerState;
 use crate::error::{RpcError, RpcResult};
-use crate::memory::{Budget, Reservation, UNCOUNTED_BYTES, bytes_without_spare_room};
+use crate::memory::{Budget, Reservation, UNCOUNTED_BYTES};
 
 /// How long after a large reply further ones are expected.
 const LARGE_REPLY_MEMORY: Duration = Duration::from_secs(1);
@@ -44,7 +44,7 @@ impl ServerState {
         if reply.len() <= UNCOUNTED_BYTES {
             return Ok(reply);
         }
-        Ok(self.reserve_reply(reply.len())?.attach_to(bytes_without_spare_room(reply)))
+        Ok(self.reserve_reply(reply.len())?.attach_to(reply))
     }
 
     /// Reserves room for a reply until its caller has read it. Fails if the reply is too large or there is no room. In

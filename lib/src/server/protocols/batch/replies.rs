@@ -188,7 +188,7 @@ impl ReplyWriter {
             let reservation = self.reservation.take();
             let out = std::mem::take(&mut self.out).into();
             self.push(out, None);
-            self.push(bytes_without_spare_room(result), reservation);
+            self.push(result, reservation);
         }
         jsonrpc::write_result_end(&mut self.out);
         if self.out.len() >= CHUNK_BYTES {
@@ -273,7 +273,7 @@ impl ReplyWriter {
     /// Turns what has been written into a chunk.
     fn flush(&mut self) {
         if !self.out.is_empty() {
-            let out = without_spare_room(std::mem::take(&mut self.out));
+            let out = std::mem::take(&mut self.out);
             let reservation = self.reservation.take();
             self.push(out.into(), reservation);
         }
@@ -281,6 +281,7 @@ impl ReplyWriter {
 
     /// Adds a chunk, which holds `reservation` until the caller has read it.
     fn push(&mut self, bytes: Bytes, reservation: Option<Reservation>) {
+        let bytes = bytes_without_spare_room(bytes);
         self.unread.bytes.fetch_add(bytes.len(), Ordering::Relaxed);
         let chunk = Chunk { bytes, unread: Arc::clone(&self.unread), _reservation: reservation };
         self.chunks.push(Bytes::from_owner(chunk));

@@ -125,5 +125,5 @@ pub(in crate::server) async fn compress_reply(state: &ServerState, response: Res
     head.headers.append(header::VARY, HeaderValue::from_static("accept-encoding"));
     // It replaces a larger reply, so it needs no check.
     let reservation = state.reserve_reply_unchecked(compressed.len());
-    Response::from_parts(head, reservation.attach_to(without_spare_room(compressed).into()).into())
+    Response::from_parts(head, reservation.attach_to(compressed.into()).into())
 }
