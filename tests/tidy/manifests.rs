@@ -142,6 +142,7 @@ fn some_step_of_the_gate_runs_each_test_target() {
         "-p traitwire-kv --test attack",
         "-p traitwire-kv --test soak",
         "-p traitwire-raft --test fail",
+        "-p traitwire-sim --test selftest",
         "-p traitwire-user --test user",
     ];
     assert_eq!(left_out_by(&commands), for_the_full_gate, "a plain `.ci/run` must run all other tests");
