@@ -69,11 +69,12 @@ impl Archiver<'_> {
         if self.has_unreported_fork() {
             self.send(&self.report(stock.as_ref())).await;
         }
-        // After a kill, the next archiver knows of a fork only because the record does not name it yet. So a node must
-        // have heard of it first.
-        let stock = stock.filter(|_| !self.has_unreported_fork());
-        // While no node answers, the files of the last history still grow older.
-        let history = stock.map(|stock| stock.run.history).or_else(|| self.recorded_history());
+        let history = match stock {
+            Some(stock) if !self.has_unreported_fork() => Some(stock.run.history),
+            // After a kill, the next archiver knows of a fork only because the record does not name it yet. So a node
+            // must have heard of it first. While no node answers, the files of the last history still grow older.
+            _ => self.recorded_history(),
+        };
         let list = self.with_files(move |archive| {
             let histories = archive.histories()?;
             let own = histories.iter().find(|other| Some(other.id) == history);
