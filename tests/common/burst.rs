@@ -24,8 +24,8 @@ pub(crate) const MEMORY_BYTES: u64 = 256 << 20;
 /// This many megabytes do not fit in [`MEMORY_BYTES`], which is 268 MB.
 pub(crate) const TOO_MANY_MEGABYTES: u64 = 330;
 
-/// A small node accepts a few more connections than this.
-pub(crate) const CONNECTIONS_MAX: u64 = 1_000;
+/// A small node accepts 512 connections, and its peers have some of them.
+pub(crate) const CONNECTIONS_MAX: usize = 480;
 
 /// A cluster with default options and [`MEMORY_BYTES`] for each node.
 pub(crate) async fn small_cluster(count: u64, binary: PathBuf) -> Machines {

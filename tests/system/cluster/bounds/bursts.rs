@@ -2,7 +2,7 @@
 
 use super::model::{Caller, Keys, Work, effects};
 use crate::common::burst::{
-    BURST_PATIENCE, CONNECTIONS_MAX, TOO_MANY_MEGABYTES, catch_up, restart_all, small_cluster, take_two_backups,
+    BURST_PATIENCE, TOO_MANY_MEGABYTES, catch_up, restart_all, small_cluster, take_two_backups,
 };
 use crate::common::machines::binary;
 use crate::common::wait::until;
@@ -53,7 +53,7 @@ async fn outlive(shape: Shape, target: Target, keys: Keys) {
     let mut machines = small_cluster(3, binary("model")).await;
     let caller = Caller::default();
     let work = shape.work();
-    let count = CONNECTIONS_MAX.min(TOO_MANY_MEGABYTES * 1_000_000 / work.bytes());
+    let count = TOO_MANY_MEGABYTES * 1_000_000 / work.bytes();
     if shape == Shape::RewrittenRows {
         caller.insist(&machines, machines.leader().await, &work, 0..count, Keys::With).await;
     }

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::common::burst::{Call, assert_all_run, assert_known, burst};
+use crate::common::burst::{CONNECTIONS_MAX, Call, assert_all_run, assert_known, burst};
 use crate::common::machines::Machines;
 use crate::common::wait::promised;
 
@@ -82,12 +82,16 @@ impl Caller {
         }
     }
 
-    /// Sends `count` calls at once, to these nodes in turn. Returns how many have succeeded.
+    /// Sends `count` calls to these nodes in turn, as many at once as they accept. Returns how many have succeeded.
     pub(super) async fn burst(&self, machines: &mut Machines, to: &[u64], work: &Work, count: u64, keys: Keys) -> u64 {
         let numbered = (0..count).zip(to.iter().cycle());
-        let (ids, calls): (Vec<_>, _) =
+        let (ids, mut calls): (Vec<_>, Vec<_>) =
             numbered.map(|(n, to)| self.call(machines, *to, &work.numbered(n), keys)).unzip();
-        let outcomes = burst(calls).await;
+        let mut outcomes = Vec::new();
+        while !calls.is_empty() {
+            let at_once = calls.len().min(CONNECTIONS_MAX * to.len());
+            outcomes.extend(burst(calls.drain(..at_once).collect()).await);
+        }
         assert_all_run(machines);
         assert_known(&outcomes, DONE_BYTES_MIN.div_ceil(work.bytes()) as usize);
         let done: Vec<_> = (0..count).filter(|number| outcomes[*number as usize].is_done()).collect();
