@@ -133,7 +133,7 @@ async fn run_replicated(script: &str, name: &str) -> String {
 #[ignore = "compiles a crate of its own"]
 async fn shop() {
     let out = run_replicated(&script_of("shop.md"), "shop").await;
-    assert_contains(&out, &["3 passed", "sold out", "\n900\n"]);
+    assert_contains(&out, &["4 passed", "sold out", "\n900\n"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
