@@ -113,12 +113,11 @@ async fn idle_until_ended(address: SocketAddr) -> TcpStream {
     socket
 }
 
+/// A paused clock moves to the next timer only once no task can run. So all that was due is done when this returns.
 async fn skip(time: Duration) {
     tokio::time::pause();
-    tokio::time::advance(time).await;
+    tokio::time::sleep(time + Duration::from_secs(1)).await;
     tokio::time::resume();
-    // The tasks whose time is over run before this wakes up.
-    tokio::time::sleep(Duration::from_millis(5)).await;
 }
 
 #[tokio::test]
