@@ -1,4 +1,4 @@
-//! Compares objects: which fields are new, gone or renamed, and whether they must be there.
+//! Compares objects: which fields are new or gone, and whether they must be there.
 //!
 //! A change breaks `backward` if old clients fail with a new server, and `forward` if new clients fail with an old one.
 
@@ -12,16 +12,16 @@ use crate::schema::shape::{More, Object, Shape, flatten};
 use crate::schema::{Definitions, Schema};
 
 /// A field of the old or of the new object.
-struct Field {
-    schema: Schema,
+pub(super) struct Field {
+    pub(super) schema: Schema,
     shape: Shape,
-    required: bool,
-    default: Option<Value>,
-    aliases: Vec<String>,
+    pub(super) required: bool,
+    pub(super) default: Option<Value>,
+    pub(super) aliases: Vec<String>,
 }
 
 impl Field {
-    fn new(object: &Object, name: &str, definitions: &Definitions) -> Self {
+    pub(super) fn new(object: &Object, name: &str, definitions: &Definitions) -> Self {
         let schema = object.properties[name].clone();
         let mut flat = flatten(&schema, definitions);
         // A default of null says no more than that the field may be absent.
@@ -69,11 +69,8 @@ impl MessageDiff<'_> {
         let mut removed: Vec<&String> = old_names.difference(&new_names).copied().collect();
         let mut added: Vec<&String> = new_names.difference(&old_names).copied().collect();
         // Renames come first, so that a renamed field is not also reported as removed and as added.
-        for (before, after) in self.find_renames(path, (&removed, old), (&added, new)) {
-            removed.retain(|name| *name != before);
-            added.retain(|name| *name != after);
-            self.report_renamed(path, (before, old), (after, new));
-        }
+        self.report_renames_by_name(path, (&mut removed, old), (&mut added, new));
+        self.report_renames_by_type(path, (&mut removed, old), (&mut added, new));
         for name in removed {
             self.report_removed(path, name, old, new);
         }
@@ -127,67 +124,8 @@ impl MessageDiff<'_> {
         self.report(Change::new(Rule::FieldRemoved, effect, &format!("{path}.{name}"), what).was(shape));
     }
 
-    /// The old and the new name of each renamed field. A removed and an added field are the same if the added one lists
-    /// the old name as an alias, or if they mean the same and no other field does.
-    fn find_renames<'o>(
-        &mut self,
-        path: &str,
-        (removed, old): (&[&'o String], &Object),
-        (added, new): (&[&'o String], &Object),
-    ) -> Vec<(&'o String, &'o String)> {
-        let before: Vec<Field> = removed.iter().map(|name| Field::new(old, name, self.old)).collect();
-        let after: Vec<Field> = added.iter().map(|name| Field::new(new, name, self.new)).collect();
-        // Each candidate is an index into `removed` and one into `added`.
-        let mut candidates: Vec<(usize, usize)> = Vec::new();
-        for (from, old_field) in before.iter().enumerate() {
-            if let Some(to) = after.iter().position(|new_field| new_field.aliases.contains(removed[from])) {
-                candidates.push((from, to));
-                continue;
-            }
-            for (to, new_field) in after.iter().enumerate() {
-                // Each trial counts against the limit on the work for one message.
-                self.count_steps(1);
-                if old_field.required != new_field.required || old_field.default != new_field.default {
-                    continue;
-                }
-                if self.finds_nothing(|diff| diff.compare_schemas(path, &old_field.schema, &new_field.schema)) {
-                    candidates.push((from, to));
-                }
-            }
-        }
-        // A candidate that shares a field with another one is ambiguous, and does not count.
-        let mut renames = Vec::new();
-        for &(from, to) in &candidates {
-            let overlapping = candidates.iter().filter(|(other_from, other_to)| *other_from == from || *other_to == to);
-            if overlapping.count() == 1 {
-                renames.push((removed[from], added[to]));
-            }
-        }
-        renames
-    }
-
-    /// Reports that the field `before` is now called `after`. If the old name is still an alias, also compares the two
-    /// fields.
-    fn report_renamed(&mut self, path: &str, (before, old): (&str, &Object), (after, new): (&str, &Object)) {
-        let field = Field::new(new, after, self.new);
-        let is_alias = field.aliases.iter().any(|alias| alias == before);
-        // Even an optional field is lost if the reader only knows its other name.
-        let breaks = match self.role {
-            Role::Request => Breaks { backward: !is_alias, forward: true },
-            Role::Response => Breaks { backward: true, forward: !is_alias },
-        };
-        let alias = if is_alias { ", which is still read" } else { "" };
-        let what = format!("the field `{after}` has the place of `{before}`{alias}");
-        let change = Change::new(Rule::FieldRenamed, breaks, &format!("{path}.{before}"), what);
-        self.report(change.was(before).became(after));
-        if is_alias {
-            let before = Field::new(old, before, self.old);
-            self.compare_field(&format!("{path}.{after}"), after, before, field);
-        }
-    }
-
     /// Compares a field that is on both sides: whether it may be absent or null, its default, and then its type.
-    fn compare_field(&mut self, path: &str, name: &str, mut old: Field, mut new: Field) {
+    pub(super) fn compare_field(&mut self, path: &str, name: &str, mut old: Field, mut new: Field) {
         // Where anything is allowed, null is nothing special.
         let are_typed = !old.shape.any && !new.shape.any;
         let null_lost = are_typed && old.shape.null && !new.shape.null;

@@ -162,6 +162,32 @@ sides!(names_in_another_case:
     { #[serde(rename_all = "camelCase")] pub(super) struct Message { ttl_ms: u64 } }
     is ["R06 B+F m.arguments.ttl_ms", "R06 B+F m.reply.ttl_ms"]);
 
+sides!(options_of_one_type_in_another_case:
+{ pub(super) struct Message { min_price: Option<u32>, max_price: Option<u32> } } =>
+{ #[serde(rename_all = "camelCase")] pub(super) struct Message { min_price: Option<u32>, max_price: Option<u32> } }
+is [
+    "R06 B+F m.arguments.max_price", "R06 B+F m.arguments.min_price",
+    "R06 B+F m.reply.max_price", "R06 B+F m.reply.min_price",
+]);
+
+sides!(another_case_and_another_type:
+    { pub(super) struct Message { min_price: Option<u32> } } =>
+    { #[serde(rename_all = "kebab-case")] pub(super) struct Message { min_price: Option<u64> } }
+    is ["R06 B+F m.arguments.min_price", "R06 B+F m.reply.min_price"]);
+
+sides!(an_option_with_two_possible_names:
+{ pub(super) struct Message { low: Option<u32> } } =>
+{ pub(super) struct Message { from: Option<u32>, to: Option<u32> } }
+is [
+    "R06 B+F m.arguments.low", "R09 - m.arguments.low", "R08 - m.arguments.from", "R08 - m.arguments.to",
+    "R09 B m.reply.low", "R07 F m.reply.from", "R07 F m.reply.to",
+]);
+
+sides!(an_alias_beside_a_renamed_field_of_its_type:
+    { pub(super) struct Message { a: u8, b: u8 } } =>
+    { pub(super) struct Message { #[serde(alias = "a")] #[schemars(extend("x-aliases" = ["a"]))] c: u8, d: u8 } }
+    is ["R06 F m.arguments.a", "R06 B+F m.arguments.b", "R06 B m.reply.a", "R06 B+F m.reply.b"]);
+
 sides!(unknown_fields_refused:
     { pub(super) struct Message { n: u8 } } =>
     { #[serde(deny_unknown_fields)] pub(super) struct Message { n: u8 } }
