@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::fmt;
 
-use crate::schema::{Count, Edge, Range, Schema, Type};
+use crate::schema::{Count, Edge, Exact, Range, Schema, Type};
 
 /// The numbers that a schema allows.
 #[derive(Clone, Debug, PartialEq)]
@@ -48,8 +48,32 @@ impl Number {
         let high = compare_ends(self.range.high, new.range.high, Edge::compare_high, Ordering::Greater);
         // `low` and `high` compare the new end with the old one: `Greater` means that it has moved up.
         Moved {
-            narrowed: low.is_gt() || high.is_lt() || (new.is_integer && !self.is_integer),
-            widened: low.is_lt() || high.is_gt() || (self.is_integer && !new.is_integer),
+            narrowed: low.is_gt() || high.is_lt() || !new.keeps_digits_of(self),
+            widened: low.is_lt() || high.is_gt() || !self.keeps_digits_of(new),
+        }
+    }
+
+    /// Whether each number of `written` is read as this type without rounding.
+    fn keeps_digits_of(&self, written: &Self) -> bool {
+        if self.is_integer {
+            return written.is_integer;
+        }
+        let Some(bits) = self.significant_bits() else { return true };
+        if !written.is_integer {
+            return written.significant_bits().is_some_and(|written_bits| written_bits <= bits);
+        }
+        let exact = -(1 << bits)..=1 << bits;
+        let is_exact =
+            |end: Option<Edge>| matches!(end, Some(Edge { value: Exact::Integer(end), .. }) if exact.contains(&end));
+        is_exact(written.range.low) && is_exact(written.range.high)
+    }
+
+    /// The precision of a float. `None` if the schema does not name one.
+    fn significant_bits(&self) -> Option<u32> {
+        match self.format.as_deref() {
+            Some("float") => Some(f32::MANTISSA_DIGITS),
+            Some("double") => Some(f64::MANTISSA_DIGITS),
+            _ => None,
         }
     }
 }

@@ -137,16 +137,10 @@ impl MessageDiff<'_> {
         let before = old.rules.pattern.clone();
         let after = new.rules.pattern.clone();
         self.tag_changes_with(Detail::Range, |diff| diff.compare_constraint(path, "the pattern", before, after));
-        let format = |text: &Text| {
-            let rules = [&text.rules.content_encoding, &text.rules.content_media_type, &text.format];
-            let words: Vec<&str> = rules.into_iter().flatten().map(String::as_str).collect();
-            if words.is_empty() { "string".to_owned() } else { words.join(", ") }
-        };
-        let old = format(old);
-        let new = format(new);
-        if old != new {
-            let change = Change::new(Rule::FormatChanged, Effect::Warns, path, "the format has changed");
-            self.report(change.with_detail(Detail::TextFormat).was(old).became(new));
+        let moved = format_moved(old, new);
+        if moved != Moved::default() {
+            let change = Change::new(Rule::FormatChanged, self.role.breaks(moved), path, "the format has changed");
+            self.report(change.with_detail(Detail::TextFormat).was(format_text(old)).became(format_text(new)));
         }
     }
 
@@ -293,6 +287,31 @@ impl MessageDiff<'_> {
             report(rules.widened, WIDENED, more);
         }
     }
+}
+
+/// How the strings that a format allows have changed. Two formats share nothing, unless one is known to be wider.
+fn format_moved(old: &Text, new: &Text) -> Moved {
+    /// Pairs of a format and one that allows all its strings.
+    const WIDER: [(&str, &str); 3] = [("ipv4", "ip"), ("ipv6", "ip"), ("uri", "uri-reference")];
+    let allows_all_of = |wide: &Option<String>, narrow: &Option<String>| match (narrow, wide) {
+        (_, None) => true,
+        (None, Some(_)) => false,
+        (Some(narrow), Some(wide)) => narrow == wide || WIDER.contains(&(narrow, wide)),
+    };
+    // In another encoding, or in none, the same string stands for other bytes.
+    let reads = |reader: &Text, written: &Text| {
+        reader.rules.content_encoding == written.rules.content_encoding
+            && allows_all_of(&reader.rules.content_media_type, &written.rules.content_media_type)
+            && allows_all_of(&reader.format, &written.format)
+    };
+    Moved { narrowed: !reads(new, old), widened: !reads(old, new) }
+}
+
+/// The format of a string in the words of a finding.
+fn format_text(text: &Text) -> String {
+    let rules = [&text.rules.content_encoding, &text.rules.content_media_type, &text.format];
+    let words: Vec<&str> = rules.into_iter().flatten().map(String::as_str).collect();
+    if words.is_empty() { "string".to_owned() } else { words.join(", ") }
 }
 
 /// How many names of fields two objects share.

@@ -155,7 +155,7 @@ fn check_mistakes(seeds: Range<u64>) {
                 assert!(is_reported, "{rule} and nothing else should be found in {message}, {}", context());
             }
             let is_a_break = found.iter().any(|finding| finding.severity == Severity::Error);
-            assert_eq!(is_a_break, *rule != "R24", "{}", context());
+            assert!(is_a_break, "{}", context());
         }
     }
 }

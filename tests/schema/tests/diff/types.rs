@@ -139,6 +139,26 @@ sides!(a_sign_and_no_more_bits:
     { pub(super) struct Message { n: u32 } } => { pub(super) struct Message { n: i32 } }
     is ["R14 B m.arguments.n", "R13 F m.arguments.n", "R14 F m.reply.n", "R13 B m.reply.n"]);
 
+sides!(a_float_that_holds_every_old_integer:
+    { pub(super) struct Message { n: u32 } } => { pub(super) struct Message { n: f64 } }
+    is ["R13 F m.arguments.n", "R13 B m.reply.n"]);
+
+sides!(a_float_that_rounds_old_integers:
+    { pub(super) struct Message { n: i64 } } => { pub(super) struct Message { n: f64 } }
+    is ["R14 B m.arguments.n", "R13 F m.arguments.n", "R14 F m.reply.n", "R13 B m.reply.n"]);
+
+sides!(a_shorter_float:
+    { pub(super) struct Message { n: f64 } } => { pub(super) struct Message { n: f32 } }
+    is ["R14 B m.arguments.n", "R14 F m.reply.n"]);
+
+sides!(a_string_that_gains_a_format:
+    { pub(super) struct Message { at: String } } => { pub(super) struct Message { at: std::net::IpAddr } }
+    is ["R24 B m.arguments.at", "R24 F m.reply.at"]);
+
+sides!(a_wider_format:
+    { pub(super) struct Message { at: std::net::Ipv4Addr } } => { pub(super) struct Message { at: std::net::IpAddr } }
+    is ["R24 F m.arguments.at", "R24 B m.reply.at"]);
+
 sides!(never_zero:
     { pub(super) struct Message { n: u32 } } => { pub(super) struct Message { n: std::num::NonZeroU32 } }
     is ["R19 B m.arguments.n", "R19 F m.reply.n"]);
