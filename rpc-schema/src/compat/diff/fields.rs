@@ -225,8 +225,12 @@ impl MessageDiff<'_> {
             _ => return self.report_undecided(path, "its keys must match another pattern"),
         };
         let what = format!("{} keys are allowed", if moved.narrowed { "fewer" } else { "more" });
-        // With two patterns, the keys stay integers, and only their range differs.
-        let detail = if old.is_some() && new.is_some() { Detail::Range } else { Detail::None };
+        let are_integers = |keys: Option<&str>| matches!(keys, Some(SIGNED | UNSIGNED));
+        let detail = match (are_integers(old), are_integers(new)) {
+            (true, true) => Detail::Range,
+            (false, false) => Detail::None,
+            (true, false) | (false, true) => Detail::MapKey,
+        };
         let change = Change::new(rule, self.role.breaks(moved), path, what).with_detail(detail);
         self.report(change.was(old.unwrap_or("any key")).became(new.unwrap_or("any key")));
     }

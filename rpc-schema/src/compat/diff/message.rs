@@ -53,6 +53,8 @@ pub(super) enum Detail {
     NumberForm,
     /// A string has another format.
     TextFormat,
+    /// The keys of a map were integers and are strings, or the reverse. JSON writes both alike, and CBOR does not.
+    MapKey,
     /// The keys of a table are stored in another way.
     TableKey,
     /// A new variant is marked as needing this version of its service.

@@ -94,6 +94,7 @@ impl Upgrade<'_> {
             Rule::VariantRemoved => self.needs_oldest("old snapshots may hold it"),
             Rule::Closed if change.detail == Detail::Presence => error(UNREADABLE, "remove `deny_unknown_fields`"),
             Rule::FieldRemoved if breaks.backward => error(UNREADABLE, "remove `deny_unknown_fields` first"),
+            _ if change.detail == Detail::MapKey => error(UNREADABLE, NEW_FIELD),
             Rule::Undecided => error("old snapshots may be unreadable", NEW_FIELD),
             _ if breaks.backward => error(UNREADABLE, NEW_FIELD),
             Rule::FieldRemoved if breaks.forward => error(

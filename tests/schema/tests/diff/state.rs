@@ -142,6 +142,8 @@ fn values_stay_readable_for_both_programs() {
         check("an integer becomes a float", schema_of::<u32>, schema_of::<f64>),
         check("a narrower float", schema_of::<f64>, schema_of::<f32>),
         check("a list becomes a map", schema_of::<Vec<u32>>, schema_of::<BTreeMap<String, u32>>),
+        check("integer keys become strings", schema_of::<BTreeMap<u32, u8>>, schema_of::<BTreeMap<String, u8>>),
+        check("keys gain a sign", schema_of::<BTreeMap<u32, u8>>, schema_of::<BTreeMap<i64, u8>>),
         check("a list becomes a set", schema_of::<Vec<u32>>, schema_of::<BTreeSet<u32>>),
         check("a new variant", schema! { enum T { A, B } }, schema! { enum T { A, B, C } }),
         check("a removed variant", schema! { enum T { A, B, C } }, schema! { enum T { A, B } }),
