@@ -6,7 +6,8 @@
 //! its clients, both occur in a cluster that is upgraded node by node.
 //!
 //! - `methods.rs` compares services and methods, `message.rs` the schemas of one message: `fields.rs` the fields of
-//!   objects, `renames.rs` their names, `variants.rs` enums, `values.rs` numbers, strings and lists.
+//!   objects, `renames.rs` their names, `variants.rs` enums, `order.rs` the order of untagged ones, `values.rs`
+//!   numbers, strings and lists.
 //! - `schema/shape.rs` says what a schema means, apart from how it is written, and `schema/bounds.rs` which bounds are
 //!   tighter.
 //! - For replicated services, `versions.rs` compares the versions. `commands.rs` and `state.rs` say what a change of a
@@ -22,6 +23,7 @@ mod commands;
 mod fields;
 mod message;
 mod methods;
+mod order;
 mod protocols;
 mod renames;
 mod report;

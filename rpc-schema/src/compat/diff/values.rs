@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use super::message::{Change, Detail, MessageDiff, NARROWED, WIDENED};
+use super::order::{Match, Unnamed};
 use super::{Effect, Rule};
 use crate::schema::bounds::{Moved, Number, count_moved, range_text};
 use crate::schema::shape::{Object, Shape, Text, fixed_count, kind};
@@ -36,13 +37,13 @@ impl MessageDiff<'_> {
                 let compare =
                     |diff: &mut Self, old: &ArrayValidation, new: &ArrayValidation| diff.compare_arrays(path, old, new);
                 // Lists have no names to go by, so any two are equally similar.
-                let pairs = self.pair_up(&old.arrays, &new.arrays, compare, |_, _| 1);
-                self.compare_pairs(path, (old, new), pairs, Self::compare_arrays, |_| "a list".to_owned());
+                let matches = self.pair_up(&old.arrays, &new.arrays, compare, |_, _| 1);
+                self.compare_matches(path, (old, new), |shape| &shape.arrays, &matches, Self::compare_arrays);
             }
             Type::Object => {
                 let compare = |diff: &mut Self, old: &Object, new: &Object| diff.compare_objects(path, old, new);
-                let pairs = self.pair_up(&old.objects, &new.objects, compare, common_fields);
-                self.compare_pairs(path, (old, new), pairs, Self::compare_objects, object_text);
+                let matches = self.pair_up(&old.objects, &new.objects, compare, common_fields);
+                self.compare_matches(path, (old, new), |shape| &shape.objects, &matches, Self::compare_objects);
             }
         }
         self.compare_listed_values(path, of, old, new);
@@ -83,7 +84,7 @@ impl MessageDiff<'_> {
 
     /// Compares two lists of alternatives, ignoring those that both have. If one is left on each side, `compare` gets
     /// the pair. If the rest cannot be paired like that, the change is reported as undecided with the text `several`.
-    fn compare_alternatives<T: PartialEq>(
+    fn compare_alternatives<T: Unnamed + PartialEq>(
         &mut self,
         path: &str,
         (old, new): (&[T], &[T]),
@@ -99,6 +100,9 @@ impl MessageDiff<'_> {
             _ if old.is_empty() || new.is_empty() => {}
             _ => self.report_undecided(path, several),
         }
+        let same = |(from, item): (usize, &T)| Some(Match::Same(from, new.iter().position(|other| other == item)?));
+        let matches: Vec<Match> = old.iter().enumerate().filter_map(same).collect();
+        self.compare_order(path, (old, new), &matches);
     }
 
     /// Compares two sorts of numbers, and notes on each change whether the values keep their form: they do between
@@ -178,73 +182,77 @@ impl MessageDiff<'_> {
         self.report(Change::new(rule, self.role.breaks(moved), path, what));
     }
 
-    /// Matches old items to new ones when they have no names. Equal ones are left out; the others are paired with their
-    /// closest match. An item without a match is paired with `None`. `compare` is only run as a trial: items are equal
-    /// if it finds nothing. A greater `similarity` is a closer match.
-    fn pair_up<'t, T>(
+    /// Matches old items to new ones when they have no names: first the equal ones, then the others with their closest
+    /// match. `compare` is only run as a trial: items are equal if it finds nothing. A greater `similarity` is a closer
+    /// match.
+    fn pair_up<T>(
         &mut self,
-        old: &'t [T],
-        new: &'t [T],
+        old: &[T],
+        new: &[T],
         compare: impl Fn(&mut Self, &T, &T),
         similarity: impl Fn(&T, &T) -> usize,
-    ) -> Vec<(Option<&'t T>, Option<&'t T>)> {
-        // With one item on each side there is no choice, so even equal ones are returned as a pair.
-        if let ([old], [new]) = (old, new) {
-            return vec![(Some(old), Some(new))];
+    ) -> Vec<Match> {
+        // With one item on each side there is no choice, and so no trial.
+        if let ([_], [_]) = (old, new) {
+            return vec![Match::Changed(0, 0)];
         }
-        let mut before: Vec<&T> = Vec::new();
-        let mut after: Vec<&T> = new.iter().collect();
-        for old_item in old {
-            let equal = after.iter().position(|new_item| {
+        let mut matches = Vec::new();
+        // The positions of the items without a match.
+        let mut before: Vec<usize> = Vec::new();
+        let mut after: Vec<usize> = (0..new.len()).collect();
+        for (from, old_item) in old.iter().enumerate() {
+            let equal = after.iter().position(|to| {
                 self.count_steps(1);
-                !self.has_given_up() && self.finds_nothing(|diff| compare(diff, old_item, new_item))
+                !self.has_given_up() && self.finds_nothing(|diff| compare(diff, old_item, &new[*to]))
             });
-            if let Some(index) = equal {
-                after.remove(index);
-            } else {
-                before.push(old_item);
+            match equal {
+                Some(index) => matches.push(Match::Same(from, after.remove(index))),
+                None => before.push(from),
             }
         }
-        let mut pairs = Vec::new();
         while !before.is_empty() && !after.is_empty() {
             self.count_steps(before.len() * after.len());
             if self.has_given_up() {
                 break;
             }
-            let candidates = (0..before.len()).flat_map(|from| (0..after.len()).map(move |to| (from, to)));
+            let candidates = before.iter().flat_map(|from| after.iter().map(move |to| (*from, *to)));
             // Among equally similar candidates, the first wins.
-            let closest =
-                candidates.max_by_key(|&(from, to)| (similarity(before[from], after[to]), Reverse((from, to))));
+            let closest = candidates.max_by_key(|&(from, to)| (similarity(&old[from], &new[to]), Reverse((from, to))));
             let Some((from, to)) = closest else { break };
             // Items that have nothing in common are only paired if no others are left.
             let is_last = before.len() == 1 && after.len() == 1;
-            if !is_last && similarity(before[from], after[to]) == 0 {
+            if !is_last && similarity(&old[from], &new[to]) == 0 {
                 break;
             }
-            pairs.push((Some(before.remove(from)), Some(after.remove(to))));
+            before.retain(|other| *other != from);
+            after.retain(|other| *other != to);
+            matches.push(Match::Changed(from, to));
         }
-        pairs.extend(before.into_iter().map(|old| (Some(old), None)));
-        pairs.extend(after.into_iter().map(|new| (None, Some(new))));
-        pairs
+        matches.extend(before.into_iter().map(Match::Removed));
+        matches.extend(after.into_iter().map(Match::Added));
+        matches
     }
 
-    /// Compares the matched items of `pairs`, and reports the others as variants, which `text` describes.
-    fn compare_pairs<T>(
+    /// Compares the matched `items` of two shapes and their order, and reports the others as variants.
+    fn compare_matches<T: Unnamed>(
         &mut self,
         path: &str,
         (old, new): (&Shape, &Shape),
-        pairs: Vec<(Option<&T>, Option<&T>)>,
+        items: fn(&Shape) -> &Vec<T>,
+        matches: &[Match],
         compare: fn(&mut Self, &str, &T, &T),
-        text: fn(&T) -> String,
     ) {
-        for pair in pairs {
-            match pair {
-                (Some(before), Some(after)) => compare(self, path, before, after),
-                (Some(removed), None) => self.report_variant_removed(path, &text(removed), new.open),
-                (None, Some(added)) => self.report_variant_added(path, &text(added), old.open),
-                (None, None) => {}
+        let before = items(old);
+        let after = items(new);
+        for found in matches {
+            match *found {
+                Match::Same(..) => {}
+                Match::Changed(from, to) => compare(self, path, &before[from], &after[to]),
+                Match::Removed(from) => self.report_variant_removed(path, &before[from].text(), new.open),
+                Match::Added(to) => self.report_variant_added(path, &after[to].text(), old.open),
             }
         }
+        self.compare_order(path, (before, after), matches);
     }
 
     /// Compares the bounds on the number of `unit`, such as letters or items.
@@ -317,11 +325,4 @@ fn format_text(text: &Text) -> String {
 /// How many names of fields two objects share.
 fn common_fields(old: &Object, new: &Object) -> usize {
     old.properties.keys().filter(|name| new.properties.contains_key(*name)).count()
-}
-
-/// An object in the words of a finding.
-fn object_text(object: &Object) -> String {
-    let names: Vec<&str> = object.properties.keys().map(String::as_str).collect();
-    let names = if names.is_empty() { "any fields".to_owned() } else { names.join(", ") };
-    format!("an object with {names}")
 }

@@ -117,6 +117,36 @@ sides!(untagged:
     { #[serde(untagged)] pub(super) enum Message { A { a: u8, c: u8 }, B { n: u32, d: u8 } } }
     is ["R17 B+F m.arguments", "R17 B+F m.reply"]);
 
+sides!(untagged_variants_that_swap:
+    { #[serde(untagged)] pub(super) enum Message { One { user: u8, key: u8 }, All { user: u8 } } } =>
+    { #[serde(untagged)] pub(super) enum Message { All { user: u8 }, One { user: u8, key: u8 } } }
+    is ["R17 B m.arguments", "R17 F m.reply"]);
+
+sides!(an_untagged_variant_that_takes_the_values_of_a_later_one:
+    { #[serde(untagged)] pub(super) enum Message { One { user: u8, key: u8 }, Name(String) } } =>
+    { #[serde(untagged)] pub(super) enum Message { All { user: u8 }, One { user: u8, key: u8 }, Name(String) } }
+    is ["R15 F m.arguments", "R17 B m.arguments", "R15 B m.reply", "R17 F m.reply"]);
+
+sides!(a_last_untagged_variant:
+    { #[serde(untagged)] pub(super) enum Message { One { user: u8, key: u8 }, Name(String) } } =>
+    { #[serde(untagged)] pub(super) enum Message { One { user: u8, key: u8 }, Name(String), All { user: u8 } } }
+    is ["R15 F m.arguments", "R15 B m.reply"]);
+
+sides!(untagged_variants_that_swap_and_share_no_value:
+    { #[serde(untagged)] pub(super) enum Message { Number { id: u8, n: u8 }, Text { id: String, n: u8 } } } =>
+    { #[serde(untagged)] pub(super) enum Message { Text { id: String, n: u8 }, Number { id: u8, n: u8 } } }
+    is []);
+
+sides!(a_float_before_an_integer:
+    { #[serde(untagged)] pub(super) enum Message { Whole(i64), Real(f64) } } =>
+    { #[serde(untagged)] pub(super) enum Message { Real(f64), Whole(i64) } }
+    is ["R17 B m.arguments", "R17 F m.reply"]);
+
+sides!(untagged_lists_that_swap:
+    { #[serde(untagged)] pub(super) enum Message { Point(u8, u8), Path(Vec<u8>) } } =>
+    { #[serde(untagged)] pub(super) enum Message { Path(Vec<u8>), Point(u8, u8) } }
+    is ["R17 B m.arguments", "R17 F m.reply"]);
+
 sides!(a_field_more_in_an_adjacent_variant:
     { #[serde(tag = "kind")] pub(super) enum Message { A { value: u8 }, B { value: u32 } } } =>
     { #[serde(tag = "kind")] pub(super) enum Message { A { value: u8, more: Option<u8> }, B { value: u32 } } }
