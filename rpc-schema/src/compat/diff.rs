@@ -12,7 +12,8 @@
 //!   tighter.
 //! - For replicated services, `versions.rs` compares the versions. `commands.rs` and `state.rs` say what a change of a
 //!   message or of the state does to the nodes of a cluster.
-//! - `protocols.rs` compares tools, and the paths and the numbers of gRPC services.
+//! - `protocols.rs` compares tools, and the paths and the numbers of gRPC services. `zeros.rs` compares what their
+//!   absent fields mean.
 //! - `rule.rs` names the rules, `report.rs` writes reports.
 //!
 //! Three extensions say what JSON Schema cannot: `x-open-enum: true` on an enum with a variant for unknown values
@@ -32,6 +33,7 @@ mod state;
 mod values;
 mod variants;
 mod versions;
+mod zeros;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

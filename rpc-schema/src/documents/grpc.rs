@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+pub(crate) use kinds::omits_zero;
 pub use options::FileOptions;
 pub use package::Package;
 pub use table::{Element, Field, Form, Integer, Label, Method, ProtoGap, Table, Type};

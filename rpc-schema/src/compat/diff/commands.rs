@@ -30,6 +30,7 @@ impl Upgrade<'_> {
     /// What a change of a command does to a cluster. `None` if the nodes are not affected.
     pub(super) fn command_impact(&self, part: Part, change: &Change) -> Option<ClusterImpact> {
         match part {
+            _ if change.detail == Detail::Protobuf => None,
             // The command has lost a name, is gone, or is no longer a command.
             Part::Name => Some(ClusterImpact::error(format!(
                 "{UNREADABLE_LOG}: keep it for as long as a log can hold them, and mark it `deprecated`"

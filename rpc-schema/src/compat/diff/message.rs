@@ -27,6 +27,13 @@ pub(super) enum Role {
     Response,
 }
 
+/// The forms in which a message travels.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Wire {
+    Json,
+    JsonAndProtobuf,
+}
+
 /// Something that changed in a service or a message.
 #[derive(Clone, Debug)]
 pub(super) struct Change {
@@ -57,6 +64,8 @@ pub(super) enum Detail {
     MapKey,
     /// The keys of a table are stored in another way.
     TableKey,
+    /// Only callers by gRPC notice it. Nodes log and compare JSON.
+    Protobuf,
     /// A new variant is marked as needing this version of its service.
     Since(u32),
 }
@@ -91,6 +100,7 @@ pub(super) struct Types<'a> {
 /// The comparison of one message.
 pub(super) struct MessageDiff<'a> {
     pub(super) role: Role,
+    pub(super) wire: Wire,
     pub(super) old: &'a Definitions,
     pub(super) new: &'a Definitions,
     old_json: &'a JsonDefinitions,
@@ -144,12 +154,14 @@ impl<'a> MessageDiff<'a> {
     /// What changed between two schemas of a message.
     pub(super) fn compare(
         role: Role,
+        wire: Wire,
         path: &str,
         (old_schema, old): (&Value, &'a Types<'a>),
         (new_schema, new): (&Value, &'a Types<'a>),
     ) -> Vec<Change> {
         let mut diff = Self {
             role,
+            wire,
             old: &old.definitions,
             new: &new.definitions,
             old_json: old.json,
@@ -161,7 +173,11 @@ impl<'a> MessageDiff<'a> {
             steps: 0,
             gave_up: false,
         };
-        diff.compare_schemas(path, &Schema::parse(old_schema), &Schema::parse(new_schema));
+        let old_schema = Schema::parse(old_schema);
+        let new_schema = Schema::parse(new_schema);
+        // In Protobuf, a bare value is the only field of a message.
+        diff.compare_zeros(path, (&old_schema, true), (&new_schema, true));
+        diff.compare_schemas(path, &old_schema, &new_schema);
         if diff.gave_up {
             diff.report_undecided(path, "the schemas are too deep or too large to be compared");
         }

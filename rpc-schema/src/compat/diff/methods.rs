@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::commands::{NO_ERROR, Part};
-use super::message::{Change, MessageDiff, Role, Types};
+use super::message::{Change, Detail, MessageDiff, Role, Types, Wire};
 use super::versions::{ClusterImpact, Upgrade};
 use super::{Breaks, Effect, Finding, History, Rule};
 use crate::Compat;
@@ -49,6 +49,8 @@ struct Comparison<'a> {
 struct Subject<'a> {
     service: &'a str,
     level: Compat,
+    /// How the callers of the old service reach it.
+    wire: Wire,
     method: Option<&'a str>,
     /// The upgrade of the service, if the subject has commands whose calls the new binary finds in a log.
     upgrade: Option<&'a Upgrade<'a>>,
@@ -58,7 +60,9 @@ impl Comparison<'_> {
     /// Reports what has become of a service of the old contract: of its level, reserved names, tools and gRPC form, of
     /// its versions, state and timers if it is replicated, and of each method.
     fn compare_old_service(&mut self, service: &ServiceContract) {
-        let subject = Subject { service: &service.name, level: service.compat, method: None, upgrade: None };
+        let has_grpc = self.old.protocols(service).is_ok_and(|protocols| protocols.grpc.is_some());
+        let wire = if has_grpc { Wire::JsonAndProtobuf } else { Wire::Json };
+        let subject = Subject { service: &service.name, level: service.compat, wire, method: None, upgrade: None };
         self.check_level(subject, service);
         self.check_reserved(subject, service);
         let tools = super::protocols::tool_changes(service, self.old, self.new);
@@ -183,7 +187,8 @@ impl Comparison<'_> {
         let reaches_old = |method: &MethodContract| method.names().any(|name| self.old.method(name).is_some());
         let is_new = !service.methods.iter().any(reaches_old) && self.old.service(&service.name).is_none();
         let promised = self.old.counterpart(service).map_or(service.compat, |old| old.compat);
-        let subject = Subject { service: &service.name, level: promised, method: None, upgrade: None };
+        let subject =
+            Subject { service: &service.name, level: promised, wire: Wire::Json, method: None, upgrade: None };
         for name in service.methods.iter().flat_map(MethodContract::names) {
             if self.history.reserved.contains(name) && self.old.method(name).is_none() {
                 let what = format!("`{name}` was the name of a method that was removed, and is used again");
@@ -322,7 +327,7 @@ impl Comparison<'_> {
     /// Compares the old and the new schema of one message, and reports each change with its consequence.
     fn compare_message(&mut self, subject: Subject<'_>, part: Part, path: &str, old: &Value, new: &Value) {
         let role = if part == Part::Arguments { Role::Request } else { Role::Response };
-        for mut change in MessageDiff::compare(role, path, (old, self.old_types), (new, self.new_types)) {
+        for mut change in MessageDiff::compare(role, subject.wire, path, (old, self.old_types), (new, self.new_types)) {
             change.what = with_consequence(&change, role);
             self.report_part(subject, part, change);
         }
@@ -384,6 +389,8 @@ fn with_consequence(change: &Change, role: Role) -> String {
         }
     };
     let consequence = match change.effect {
+        // No call fails for these, and their own text says what goes wrong.
+        _ if change.detail == Detail::Protobuf => return change.what.clone(),
         Effect::Breaks(Breaks { backward: true, forward: true }) => "old and new do not understand each other",
         Effect::Breaks(Breaks { backward: true, .. }) => backward,
         Effect::Breaks(Breaks { forward: true, .. }) => forward,

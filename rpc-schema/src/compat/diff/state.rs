@@ -6,7 +6,7 @@
 //! In the impacts, `needs_version` means that a change is an error unless the release raises `version`, and
 //! `needs_oldest` that it is one unless the release raises `oldest`.
 
-use super::message::{Change, Detail, MessageDiff, Role, Types};
+use super::message::{Change, Detail, MessageDiff, Role, Types, Wire};
 use super::versions::{ClusterImpact, Upgrade};
 use super::{Breaks, Effect, Rule, Severity};
 use crate::catalogue::extensions::{State, StateSchema};
@@ -161,5 +161,7 @@ impl Upgrade<'_> {
 }
 
 fn compare(role: Role, path: &str, old: &StateSchema, new: &StateSchema) -> Vec<Change> {
-    MessageDiff::compare(role, path, (&old.schema, &Types::new(&old.types)), (&new.schema, &Types::new(&new.types)))
+    let old_types = Types::new(&old.types);
+    let new_types = Types::new(&new.types);
+    MessageDiff::compare(role, Wire::Json, path, (&old.schema, &old_types), (&new.schema, &new_types))
 }

@@ -163,7 +163,9 @@ impl MessageDiff<'_> {
             return self.report(change.was(text(old)).became(text(new)));
         }
         for (index, (before, after)) in old.prefix_items.iter().zip(&new.prefix_items).enumerate() {
-            self.compare_schemas(&format!("{path}[{index}]"), before, after);
+            let path = format!("{path}[{index}]");
+            self.compare_zeros(&path, (before, true), (after, true));
+            self.compare_schemas(&path, before, after);
         }
         // A tuple that allows no further items has no schema for them to compare.
         let is_full =

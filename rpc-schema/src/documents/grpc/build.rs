@@ -8,10 +8,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::forms;
-use super::kinds::{Json, Kind, Mapped, Variant};
+use super::kinds::{Json, Kind, Mapped, Variant, is_empty};
 use super::names::{Names, type_name};
 use super::table::{Element, Field, Form, Integer, Label, Method, ProtoGap, Table, Type};
 use crate::schema::{Definitions, Schema};
@@ -290,7 +290,8 @@ impl Builder<'_> {
         let wish = format!("{owner}{}", type_name(key, ""));
         // What an absent Protobuf field can stand for: the empty value of its type (such as `0`, `""` or `[]`), or null
         // if the type allows that. Neither is possible if the field has another default.
-        let absent_is_empty = !mapped.is_nullable && default.is_none_or(is_empty);
+        let absent_is_empty = mapped.absent_is_empty(default);
+        let always_has_value = mapped.always_has_value(default, required);
         let absent_is_null = mapped.is_nullable && default.is_none_or(Value::is_null);
         let (label, element) = match mapped.kind {
             Kind::List(items) if absent_is_empty => (Label::Repeated, Mapped::new(&items, self.definitions)),
@@ -300,7 +301,6 @@ impl Builder<'_> {
                 if absent_is_null {
                     mapped.is_nullable = false;
                 }
-                let always_has_value = absent_is_empty && (required || default.is_some());
                 let label = if always_has_value { Label::Single } else { Label::Optional };
                 (label, mapped)
             }
@@ -389,9 +389,4 @@ impl Type {
             message(Json::ListValue, Form::Value, &[("values", Label::Repeated, value)]),
         ]
     }
-}
-
-/// Whether a default is what Protobuf takes for an absent field too.
-fn is_empty(default: &Value) -> bool {
-    [json!(null), json!(false), json!(0), json!(""), json!([]), json!({})].contains(default)
 }

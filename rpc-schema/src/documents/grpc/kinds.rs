@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::table::{Element, Form, Integer};
 use super::unwrap::Core;
@@ -94,6 +94,29 @@ impl Mapped {
             docs: core.name.map(|_| core.schema.description.clone()).unwrap_or_default(),
         }
     }
+
+    /// Whether an absent field of this type can stand for its empty value, such as `0`, `""` or `[]`.
+    pub(super) fn absent_is_empty(&self, default: Option<&Value>) -> bool {
+        !self.is_nullable && default.is_none_or(is_empty)
+    }
+
+    /// Whether a field of this type needs no label `optional`.
+    pub(super) fn always_has_value(&self, default: Option<&Value>, is_required: bool) -> bool {
+        self.absent_is_empty(default) && (is_required || default.is_some())
+    }
+}
+
+/// Whether a binary message leaves out a field with this schema if it is `0`, `false`, or has no bytes.
+pub(crate) fn omits_zero(schema: &Schema, definitions: &Definitions, is_required: bool) -> bool {
+    let mapped = Mapped::new(schema, definitions);
+    // A wide integer travels as its digits, and `"0"` is not an empty string.
+    let has_zero = matches!(mapped.kind, Kind::Scalar(element) if element != Element::Decimal);
+    has_zero && mapped.always_has_value(schema.default.as_ref(), is_required)
+}
+
+/// Whether a default is what Protobuf takes for an absent field too.
+pub(super) fn is_empty(default: &Value) -> bool {
+    [json!(null), json!(false), json!(0), json!(""), json!([]), json!({})].contains(default)
 }
 
 /// The type for a shape that allows only numbers. `None` if it mixes several sorts of them.

@@ -9,3 +9,4 @@ mod idempotency;
 mod lab;
 mod numbers;
 mod unfinished;
+mod zeros;
