@@ -161,6 +161,7 @@ impl MessageDiff<'_> {
             change.new = new.default.as_ref().map(ToString::to_string);
             self.report(change);
         }
+        self.compare_aliases(path, name, &old, &new);
         self.compare_zeros(path, (&old.schema, old.required), (&new.schema, new.required));
         // Null is compared above, and must not be reported a second time.
         if are_typed {

@@ -69,6 +69,17 @@ impl MessageDiff<'_> {
         }
     }
 
+    /// Reports each alias that the field `name` has lost. Callers may send it, but no server writes it.
+    pub(super) fn compare_aliases(&mut self, path: &str, name: &str, old: &Field, new: &Field) {
+        if self.role == Role::Response {
+            return;
+        }
+        for alias in old.aliases.iter().filter(|alias| *alias != name && !new.aliases.contains(alias)) {
+            let what = format!("the alias `{alias}` of `{name}` is gone");
+            self.report(Change::new(Rule::FieldRenamed, Breaks::BACKWARD, path, what).was(alias).became(name));
+        }
+    }
+
     /// All pairs of a removed and an added field that differ only in their names.
     fn alike_fields<'o, 'n>(
         &mut self,

@@ -207,6 +207,11 @@ sides!(another_name_and_an_alias_that_is_shown:
     } }
     is ["R06 F m.arguments.ttl", "R06 B m.reply.ttl"]);
 
+sides!(an_alias_that_is_gone:
+    { pub(super) struct Message { #[serde(alias = "a")] #[schemars(extend("x-aliases" = ["a"]))] b: u8 } } =>
+    { pub(super) struct Message { b: u8 } }
+    is ["R06 B m.arguments.b"]);
+
 sides!(names_in_another_case:
     { pub(super) struct Message { ttl_ms: u64 } } =>
     { #[serde(rename_all = "camelCase")] pub(super) struct Message { ttl_ms: u64 } }
