@@ -1,7 +1,7 @@
 //! Compares the order of the variants of an untagged enum.
 //!
-//! serde takes the first variant that can read a value. So a variant that gets ahead of another one can take its values,
-//! although both schemas allow the same JSON.
+//! serde takes the first variant that can read a value. So a variant that gets ahead of another one can take its
+//! values, although both schemas allow the same JSON.
 
 use super::Rule;
 use super::message::{Change, Detail, MessageDiff, NARROWED};
