@@ -221,6 +221,16 @@ impl Shape {
         whole.chain(self.values.values().map(kind)).collect()
     }
 
+    /// Whether it allows only listed strings, numbers or booleans of this kind, as an enum does.
+    pub(crate) fn is_listed(&self, of: Type) -> bool {
+        match of {
+            Type::Boolean => !self.boolean,
+            Type::Integer | Type::Number => self.numbers.is_empty(),
+            Type::String => self.texts.is_empty(),
+            Type::Null | Type::Array | Type::Object => false,
+        }
+    }
+
     /// How many things a value may be, apart from null.
     pub(crate) fn alternatives(&self) -> usize {
         let whole = usize::from(self.boolean) + self.numbers.len() + self.texts.len();

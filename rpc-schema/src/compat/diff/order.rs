@@ -133,15 +133,9 @@ impl Sides<'_> {
     fn may_share_a_value(self, reader: &Schema, written: &Schema) -> bool {
         let reader = Shape::new(reader, self.reader);
         let written = Shape::new(written, self.written);
-        let is_listed = |shape: &Shape, of: Type| match of {
-            Type::String => shape.texts.is_empty(),
-            Type::Boolean => !shape.boolean,
-            Type::Integer | Type::Number => shape.numbers.is_empty(),
-            Type::Null | Type::Array | Type::Object => false,
-        };
         let shares = |of: &Type| {
             let mut common = reader.values.iter().filter(|(text, _)| written.values.contains_key(*text));
-            !is_listed(&reader, *of) || !is_listed(&written, *of) || common.any(|(_, value)| kind(value) == *of)
+            !reader.is_listed(*of) || !written.is_listed(*of) || common.any(|(_, value)| kind(value) == *of)
         };
         reader.any || reader.open || written.any || reader.kinds().intersection(&written.kinds()).any(shares)
     }

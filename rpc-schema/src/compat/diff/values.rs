@@ -52,16 +52,10 @@ impl MessageDiff<'_> {
     /// Compares the listed values (`enum`, `const`) of the kind `of`, and reports those that are new or gone. If only
     /// one side has a general type, such as any string, that is reported as a change of type instead.
     fn compare_listed_values(&mut self, path: &str, of: Type, old: &Shape, new: &Shape) {
-        let allows_all = |shape: &Shape| match of {
-            Type::Boolean => shape.boolean,
-            Type::Integer | Type::Number => !shape.numbers.is_empty(),
-            Type::String => !shape.texts.is_empty(),
-            Type::Null | Type::Array | Type::Object => false,
-        };
-        match (allows_all(old), allows_all(new)) {
+        match (old.is_listed(of), new.is_listed(of)) {
             // An enum has become a type without a list of values, or the other way round.
-            (false, true) => return self.report_type_change(path, Rule::TypeWidened, WIDENED, old, new),
-            (true, false) => return self.report_type_change(path, Rule::TypeNarrowed, NARROWED, old, new),
+            (true, false) => return self.report_type_change(path, Rule::TypeWidened, WIDENED, old, new),
+            (false, true) => return self.report_type_change(path, Rule::TypeNarrowed, NARROWED, old, new),
             _ => {}
         }
         let of_kind = |shape: &Shape| -> Vec<String> {
@@ -195,7 +189,7 @@ impl MessageDiff<'_> {
         similarity: impl Fn(&T, &T) -> usize,
     ) -> Vec<Match> {
         // With one item on each side there is no choice, and so no trial.
-        if let ([_], [_]) = (old, new) {
+        if old.len() == 1 && new.len() == 1 {
             return vec![Match::Changed(0, 0)];
         }
         let mut matches = Vec::new();
